@@ -4,8 +4,7 @@
 //! that tells whether it has waited behind scripts. The time includes any in which a CPU quota has stopped a script.
 //! Connections take turns, so a read is quick if only one of them has a backlog. Then scripts have to fill most of the time.
 //!
-//! Giving way relieves a server only if the scripts are those of leasehold. The counts of the commands in [`SIGNS`] show that,
-//! beside the count of the scripts and the CPU time.
+//! Giving way relieves a server only if the scripts are those of leasehold. The counts of the commands in [`SIGNS`] show that.
 //!
 //! The interval between the reads comes from the server's clock. Redis replies at the end of a turn of its event loop, which
 //! takes long under load. So a read can be slow although it ran at once, and its statistics then lack the scripts that delayed it.
@@ -19,9 +18,6 @@ use tokio::time::sleep;
 use super::master::Master;
 use crate::backend::{DelayCause, Info, MAX_UNEXPLAINED_DELAY, ServerHealth, read_time};
 use crate::clock::{Moment, jittered, now, sleep_until};
-
-/// Redis 6.2 takes only one section, and then gets the first two words.
-const QUESTION: &[&[u8]] = &[b"INFO", b"commandstats", b"cpu"];
 
 /// The least time between the beginnings of two reads.
 const SPACING: Duration = Duration::from_millis(250);
@@ -53,10 +49,6 @@ const SIGNS: [&[&str]; 2] =
 /// With more scripts for each call of one list, most of them belong to another application.
 const MAX_SCRIPTS_PER_SIGN: u64 = 4;
 
-/// The scripts of leasehold take about a tenth of this for each call of the second list. A quota doesn't stretch CPU time, so
-/// this bound can be much closer than [`MAX_SHORT_SCRIPT_TIME`].
-const MAX_CPU_TIME_PER_SIGN: Duration = Duration::from_micros(400);
-
 /// Among many of leasehold's scripts, those of another application look like load. So for this long after seeing such, no load
 /// is believed.
 const FOREIGN_SCRIPT_MEMORY: Duration = Duration::from_secs(60);
@@ -64,10 +56,9 @@ const FOREIGN_SCRIPT_MEMORY: Duration = Duration::from_secs(60);
 /// Runs until it is aborted.
 pub(super) async fn watch(master: Master<'_>, health: &ServerHealth) {
     let mut distrusts_until = Moment::FIRST;
-    let mut question = QUESTION;
     loop {
         health.needs_cause().await;
-        let pause = match Box::pin(investigate(master, health, question, distrusts_until)).await {
+        let pause = match Box::pin(investigate(master, health, distrusts_until)).await {
             Finding::Load if distrusts_until.passed() => {
                 health.explain_delay(DelayCause::Load);
                 PAUSE
@@ -80,10 +71,6 @@ pub(super) async fn watch(master: Master<'_>, health: &ServerHealth) {
                 PAUSE_AFTER_OTHER_CAUSE
             }
             Finding::Load | Finding::Busy | Finding::Nothing => PAUSE,
-            Finding::Hidden if question == QUESTION => {
-                question = &QUESTION[..2];
-                Duration::ZERO
-            }
             Finding::Hidden => PAUSE_IF_HIDDEN,
         };
         sleep(jittered(pause)).await;
@@ -104,7 +91,6 @@ enum Finding {
 async fn investigate(
     master: Master<'_>,
     health: &ServerHealth,
-    question: &'static [&'static [u8]],
     distrusts_until: Moment,
 ) -> Finding {
     let Master { core, server, .. } = master;
@@ -112,7 +98,7 @@ async fn investigate(
     let mut earlier: Option<Usage> = None;
     for _ in 0..MAX_READS {
         let sent = now();
-        let usage = match try_join(ask(&[b"TIME"]), ask(question)).await {
+        let usage = match try_join(ask(&[b"TIME"]), ask(&[b"INFO", b"commandstats"])).await {
             Err(failure) if failure.is_transient() => return Finding::Nothing,
             replies => replies.ok().and_then(|(time, info)| Usage::read(&time, &info)),
         };
@@ -140,8 +126,6 @@ struct Usage {
     scripts: [[u64; 2]; 2],
     /// The calls of each list in [`SIGNS`].
     signs: [u64; 2],
-    /// The CPU time of the thread that runs scripts, in user mode. Not every server tells.
-    cpu: Option<Duration>,
 }
 
 impl Usage {
@@ -149,9 +133,7 @@ impl Usage {
         let info = Info::read(info);
         let scripts = [info.usage("evalsha")?, info.usage("eval").unwrap_or_default()];
         let signs = SIGNS.map(|list| list.iter().filter_map(|it| Some(info.usage(it)?[0])).sum());
-        let seconds = info.get("used_cpu_user_main_thread").map(str::parse);
-        let cpu = seconds.and_then(|it| Duration::try_from_secs_f64(it.ok()?).ok());
-        Some(Self { time: read_time(time)?, scripts, signs, cpu })
+        Some(Self { time: read_time(time)?, scripts, signs })
     }
 
     /// This read had the `delay`.
@@ -178,12 +160,11 @@ impl Usage {
         let is_quick = delay <= MAX_UNEXPLAINED_DELAY;
         if short >= if is_quick { interval.max(SPACING) * 3 / 4 } else { interval / 2 } {
             // Another application may run a few heavy scripts, which the ratio of the counts misses. So the time must also
-            // fit the second list, whose count grows with the number of locks in a group.
-            let own_calls = u32::try_from(signs(1)?).ok()?;
-            let cpu = self.cpu.zip(before.cpu).map(|(now, before)| now.saturating_sub(before));
-            let are_foreign = count / MAX_SCRIPTS_PER_SIGN > signs(0)?.min(signs(1)?)
-                || short > MAX_SHORT_SCRIPT_TIME * own_calls
-                || cpu.is_some_and(|cpu| cpu.min(short) > MAX_CPU_TIME_PER_SIGN * own_calls);
+            // fit the second list. A closer bound would take our own full groups, renewals and large jobs for foreign, even
+            // in CPU time.
+            let most = MAX_SHORT_SCRIPT_TIME * u32::try_from(signs(1)?).ok()?;
+            let are_foreign =
+                count / MAX_SCRIPTS_PER_SIGN > signs(0)?.min(signs(1)?) || short > most;
             let ours = if is_quick { Finding::Busy } else { Finding::Load };
             Some(if are_foreign { Finding::ForeignScripts } else { ours })
         } else if own >= too_little || delay <= 2 * MAX_UNEXPLAINED_DELAY {
@@ -210,10 +191,7 @@ mod tests {
             line("exists", [evalsha[0], 0]),
             line("hlen", [evalsha[0], 0]),
         ];
-        let text = format!(
-            "# Commandstats\r\n{}",
-            lines.concat() + "used_cpu_user_main_thread:7.000000\r\n"
-        );
+        let text = format!("# Commandstats\r\n{}", lines.concat());
         let time =
             [at_ms / 1000, at_ms % 1000 * 1000].map(|it| Reply::Bytes(it.to_string().into()));
         Usage::read(&Reply::List(time.into()), &Reply::Bytes(text.into())).unwrap()
@@ -257,21 +235,6 @@ mod tests {
                 ..usage(1750, [10 + scripts, 610], [10, 10])
             };
             assert_eq!(finding(after, 500), Some(expected), "{scripts} with {signs:?}");
-        }
-    }
-
-    #[test]
-    fn cpu_time_tells_heavy_scripts_from_a_quota() {
-        use Finding::{ForeignScripts, Load};
-        for (scripts, cpu_ms, expected) in [
-            (1000, Some(700), ForeignScripts),
-            (1000, Some(110), Load),
-            (10_000, Some(700), Load),
-            (1000, None, Load),
-        ] {
-            let after = usage(1750, [10 + scripts, 610], [10, 10]);
-            let cpu = cpu_ms.map(|ms| after.cpu.unwrap() + Duration::from_millis(ms));
-            assert_eq!(finding(Usage { cpu, ..after }, 500), Some(expected), "{scripts}, {cpu:?}");
         }
     }
 
