@@ -83,7 +83,9 @@ pub(super) async fn ask(session: &SessionHandle, plan: &Arc<Plan>, wait: Wait) -
         true => Mode::Wait { max_waiters: plan.options().max_waiters },
         false => Mode::Try,
     };
-    let call = Arc::new(plan.acquire(mode, core.terms(), is_counted(core, &plan.spec, wait)));
+    let limit = plan.spec.limit;
+    let statement = limit.and_then(|it| core.stated_limits.state(plan.spec.key(), it, wait.began));
+    let call = Arc::new(plan.acquire(mode, core.terms(), limit.is_some() && statement.is_none()));
     let begun = InFlight::begin(session, plan.clone(), Cleanup::Cancel);
     let mut flight = begun.ok_or_else(|| AcquireError::Closed { name: name.clone() })?;
     let (answer, reply, other_limit) = loop {
@@ -98,6 +100,9 @@ pub(super) async fn ask(session: &SessionHandle, plan: &Arc<Plan>, wait: Wait) -
             break (answer, reply, other_limit);
         }
     };
+    if let Some(statement) = statement {
+        statement.answered();
+    }
     if let Some(server) = other_limit {
         core.report_limit(&plan.spec, server);
     }
@@ -182,9 +187,4 @@ async fn check_master(core: &Core, spec: &Spec, wait: Wait) -> Result<(), Acquir
         Box::pin(check_room(core, spec, wait)).await?;
     }
     Ok(())
-}
-
-/// Whether the session has stated its number for this semaphore a moment ago. If not, this acquire does.
-fn is_counted(core: &Core, spec: &Spec, wait: Wait) -> bool {
-    spec.limit.is_some_and(|number| !core.stated_limits.is_news(spec.key(), number, wait.began))
 }

@@ -19,8 +19,8 @@ const SLOTS: usize = 4096;
 pub(crate) struct StatedLimits(OnceLock<Box<[AtomicU64]>>);
 
 impl StatedLimits {
-    /// Whether this is the first call in its period for the semaphore with this key, or has another number than the last one.
-    pub(crate) fn is_news(&self, key: &[u8], number: u32, at: Moment) -> bool {
+    /// `Some` if this is the first call in its period for the semaphore with this key, or has another number than the last one.
+    pub(crate) fn state(&self, key: &[u8], number: u32, at: Moment) -> Option<Statement<'_>> {
         let slots = self.0.get_or_init(|| (0..SLOTS).map(|_| AtomicU64::new(0)).collect());
         let name = FxBuildHasher.hash_one(key);
         let statement = FxBuildHasher.hash_one((
@@ -29,7 +29,22 @@ impl StatedLimits {
             at.since(Moment::FIRST).as_secs() / PERIOD.as_secs(),
         ));
         let slot = &slots[usize::try_from(name % SLOTS as u64).unwrap_or_default()];
-        slot.swap(statement, Ordering::Relaxed) != statement
+        (slot.swap(statement, Ordering::Relaxed) != statement).then(|| Statement(slot))
+    }
+}
+
+/// A call that states the number. If this is dropped, the call has failed or was cancelled, so the next one states it again.
+pub(crate) struct Statement<'a>(&'a AtomicU64);
+
+impl Statement<'_> {
+    pub(crate) fn answered(self) {
+        std::mem::forget(self);
+    }
+}
+
+impl Drop for Statement<'_> {
+    fn drop(&mut self) {
+        self.0.store(0, Ordering::Relaxed);
     }
 }
 
@@ -38,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn number_is_stated_once_in_a_period() {
+    fn number_is_stated_once_in_a_period_unless_that_fails() {
         let stated = StatedLimits::default();
         let later = Moment::FIRST.plus(PERIOD);
         let calls = [
@@ -48,7 +63,9 @@ mod tests {
             (b"a", 3, later),
         ];
         for (key, number, at) in calls {
-            assert!(stated.is_news(key, number, at) && !stated.is_news(key, number, at));
+            drop(stated.state(key, number, at).unwrap());
+            stated.state(key, number, at).unwrap().answered();
+            assert!(stated.state(key, number, at).is_none());
         }
     }
 }
