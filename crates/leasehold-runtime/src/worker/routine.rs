@@ -7,7 +7,8 @@
 //! That applies only to *routine* checks, which are unlikely to find anything. A check with a cause, such as a reminder, a
 //! failure or a new subscription, is always sent. So are the checks of a waiter that knows that it is first, because it watches
 //! for the end of a lease or pause (I25). With short holds, few waiters of a busy lock ever learn that they are first.
-//! At a server that is slow for its load (`backend/saturation.rs`), the checks of first waiters give way too. So do those of a session that
+//! At a server that is slow for its load (`backend/saturation.rs`), the checks of first waiters give way too, unless their
+//! lock has a cool-down. So do those of a session that
 //! waits for few names, or has short leases. A grant whose message is lost may then be missed.
 //!
 //! The checks of a waiter that polls, or has `wait_for_absent`, never give way.
@@ -43,12 +44,14 @@ pub(super) fn postpone_check(grants: &Grants, key: &[u8], plans: &[Arc<Plan>]) -
     let has_few = acquisitions.count_awaited_locks() <= MAX_NAMES_ALWAYS_CHECKED;
     let spares = !health(&grants.core, key).is_too_busy_for_checks();
     // Only a check notices the end of a cool-down. The holders probably have the same options as the waiters.
-    if spares && (has_few || plans.iter().any(|plan| !plan.options().hold_at_least.is_zero())) {
+    let cools_down = plans.iter().any(|plan| !plan.options().hold_at_least.is_zero());
+    if spares && (has_few || cools_down) {
         return None;
     }
     let grant = plans.iter().map(|plan| settings.first_lease(plan.options())).min()?;
     let grant = if spares { grant } else { Duration::MAX };
-    postpone(grants, key, acquisitions.oldest_confirmation(plans, spares)?, grant, has_few)
+    let confirmed = acquisitions.oldest_confirmation(plans, spares || cools_down)?;
+    postpone(grants, key, confirmed, grant, has_few)
 }
 
 /// The same for the poll of a topic.
