@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_lua::Mode;
 use leasehold_lua::reply::AcquireReply;
+use leasehold_lua::{Call, Mode};
 
 use super::durability::{check_room, minds_evictions};
 use super::hold::Hold;
@@ -20,7 +20,7 @@ use crate::clock::{Sample, now};
 use crate::error::AcquireError;
 use crate::handle::{Core, SessionHandle};
 use crate::plan::{Plan, Spec};
-use crate::state::{Cleanup, HoldState, Outcome, QueuePlace, Timer};
+use crate::state::{Cleanup, HoldState, Outcome, QueuePlace, Statement, Timer};
 
 /// The longest delay before a waiter's first check, if the session receives no Pub/Sub messages.
 const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -79,13 +79,7 @@ pub(super) async fn ask(session: &SessionHandle, plan: &Arc<Plan>, wait: Wait) -
         return Err(AcquireError::ValidityTooShort { name, remaining: Duration::ZERO });
     }
     check_master(core, &plan.spec, wait).await?;
-    let mode = match wait.queues {
-        true => Mode::Wait { max_waiters: plan.options().max_waiters },
-        false => Mode::Try,
-    };
-    let limit = plan.spec.limit;
-    let statement = limit.and_then(|it| core.stated_limits.state(plan.spec.key(), it, wait.began));
-    let call = Arc::new(plan.acquire(mode, core.terms(), limit.is_some() && statement.is_none()));
+    let (call, statement) = call_for(core, plan, wait);
     let begun = InFlight::begin(session, plan.clone(), Cleanup::Cancel);
     let mut flight = begun.ok_or_else(|| AcquireError::Closed { name: name.clone() })?;
     let (answer, reply, other_limit) = loop {
@@ -147,6 +141,18 @@ pub(super) async fn ask(session: &SessionHandle, plan: &Arc<Plan>, wait: Wait) -
     };
     flight.nothing_left();
     error.map_or(Ok(None), Err)
+}
+
+/// A semaphore's call states the session's number, unless a recent one has.
+fn call_for<'a>(core: &'a Core, plan: &Plan, wait: Wait) -> (Arc<Call>, Option<Statement<'a>>) {
+    let mode = match wait.queues {
+        true => Mode::Wait { max_waiters: plan.options().max_waiters },
+        false => Mode::Try,
+    };
+    let limit = plan.spec.limit;
+    let statement = limit.and_then(|it| core.stated_limits.state(plan.spec.key(), it, wait.began));
+    let call = Arc::new(plan.acquire(mode, core.terms(), limit.is_some() && statement.is_none()));
+    (call, statement)
 }
 
 fn decided(flight: InFlight, outcome: Outcome) -> Asked {

@@ -29,7 +29,7 @@ pub(crate) use replication::{
 };
 pub(crate) use schedule::{Run, Schedule, Timer};
 pub(crate) use standby::Standby;
-pub(crate) use stated_limits::StatedLimits;
+pub(crate) use stated_limits::{StatedLimits, Statement};
 pub(crate) use topics::{Registration, Topics};
 
 #[cfg(test)]
