@@ -129,7 +129,13 @@ pub(crate) async fn send_while(
             }
             Next::AwaitHedge => {
                 let answer = slow_attempt.race(Box::pin(sleep_until(attempts.until))).await;
-                return answer.break_value().filter(is_current).ok_or(attempts.give_up(error));
+                if let Some(answer) = answer.break_value().filter(is_current) {
+                    return Ok(answer);
+                }
+                // An answer from a former master leaves time to ask the new one.
+                if attempts.until.passed() || !is_wanted() {
+                    return Err(attempts.give_up(error));
+                }
             }
             Next::GiveUp => return Err(attempts.give_up(error)),
         }
