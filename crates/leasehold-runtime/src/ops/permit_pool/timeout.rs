@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::pool::Pool;
 use crate::clock::{Moment, now};
-use crate::error::{AcquireError, BackendError};
+use crate::error::{AcquireError, BackendError, BackendErrorKind};
 use crate::holder::{Holder, Sighting};
 use crate::ops::quarantine::known_refusal;
 use crate::ops::retry::{Caller, send_while};
@@ -83,7 +83,11 @@ impl Pool {
         if let AcquireError::Backend { source, .. } = error {
             // The silence may be that of a call which takes its time, such as a quarantine's wait for replicas.
             let half = wait.until.since(wait.began) / 2;
-            return source.is_timeout() && state.asked.is_none_or(|at| !at.plus(half).passed());
+            // An idle connection may have broken long ago, which shows nothing about the server either.
+            let is_broken = source.kind() == BackendErrorKind::Unreachable
+                && !health(&self.session.core, &self.spec).refuses();
+            return (source.is_timeout() || is_broken)
+                && state.asked.is_none_or(|at| !at.plus(half).passed());
         }
         matches!(error, AcquireError::TimedOut { .. }) && state.heard <= Some(wait.began)
     }
