@@ -84,8 +84,10 @@ impl Pool {
             // The silence may be that of a call which takes its time, such as a quarantine's wait for replicas.
             let half = wait.until.since(wait.began) / 2;
             // An idle connection may have broken long ago, which shows nothing about the server either.
+            let master = health(&self.session.core, &self.spec);
             let is_broken = source.kind() == BackendErrorKind::Unreachable
-                && !health(&self.session.core, &self.spec).refuses();
+                && !master.refuses()
+                && master.silence() < half;
             return (source.is_timeout() || is_broken)
                 && state.asked.is_none_or(|at| !at.plus(half).passed());
         }
