@@ -40,8 +40,8 @@ pub(crate) struct History {
     pub(crate) promotions: u64,
     /// The replication id that it had before a failover, or 0.
     pub(crate) former_id: u64,
-    /// Its link to a master is up.
-    pub(crate) is_following: bool,
+    /// The `master_replid` of the master to which its link is up.
+    pub(crate) followed: Option<u64>,
     pub(crate) evictions: u64,
     /// How often a replica has connected, and how many are connected now.
     pub(crate) attached: u64,

@@ -2,13 +2,16 @@
 //!
 //! A former master that follows the new one without a full resynchronization has no write that the new one lacks. Both then
 //! show the same `master_replid2`. It has to be the same process as before, because a restart may have cost it writes.
+//!
+//! The new master may have restarted too, from an older snapshot, while the link still seems up. It then has a new `master_replid`,
+//! so both have to agree on that as well.
 
 use std::time::Duration;
 
 use tokio::time::sleep;
 
 use super::master::Master;
-use crate::backend::{Arrival, Info};
+use crate::backend::{Arrival, Info, REPLICATION};
 
 /// The former master needs a moment to attach.
 const PAUSES_MS: [u64; 5] = [0, 20, 80, 200, 700];
@@ -25,7 +28,15 @@ pub(super) async fn seek(master: Master<'_>, arrival: &Arrival) {
     {
         return;
     }
-    let wanted = [("run_id", run), ("master_link_status", "up"), ("master_replid2", history)];
+    let Ok(reply) = core.background.command(server, &REPLICATION).await else { return };
+    let master = Info::read(&reply);
+    let Some(current) = master.history() else { return };
+    let wanted = [
+        ("run_id", run),
+        ("master_link_status", "up"),
+        ("master_replid", current),
+        ("master_replid2", history),
+    ];
     for pause_ms in PAUSES_MS {
         sleep(Duration::from_millis(pause_ms)).await;
         let Ok(reply) = core.background.command(&arrival.anchor.server, &[b"INFO"]).await else {

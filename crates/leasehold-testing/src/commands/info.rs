@@ -6,18 +6,11 @@ use crate::reply::Reply;
 
 /// Returns the sections that were asked for, or all of them if the arguments name none.
 pub(super) fn info(database: &mut Database, wanted: Arguments<'_>) -> Outcome {
-    let History {
-        run,
-        started_us,
-        promotions,
-        former_id,
-        is_following,
-        evictions,
-        attached,
-        replicas,
-    } = database.history;
+    let History { run, started_us, promotions, former_id, followed, evictions, attached, replicas } =
+        database.history;
     let uptime = (database.store.now_us() - started_us).max(0) / 1_000_000;
-    let link = if is_following { "master_link_status:up\r\n" } else { "" };
+    let id = followed.filter(|_| database.is_read_only).unwrap_or(promotions);
+    let link = if followed.is_some() { "master_link_status:up\r\n" } else { "" };
     let role = if database.is_read_only { "slave" } else { "master" };
     let replicas = replicas.max(database.links.len());
     let line = |(number, link)| format!("slave{number}:{link}\r\n");
@@ -49,7 +42,7 @@ pub(super) fn info(database: &mut Database, wanted: Arguments<'_>) -> Outcome {
         (
             "Replication",
             format!(
-                "role:{role}\r\n{link}connected_slaves:{replicas}\r\n{links}master_replid:{promotions:040x}\r\n\
+                "role:{role}\r\n{link}connected_slaves:{replicas}\r\n{links}master_replid:{id:040x}\r\n\
                  master_replid2:{former_id:040x}"
             ),
         ),

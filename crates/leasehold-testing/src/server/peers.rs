@@ -35,12 +35,19 @@ impl Server {
     pub fn set_run_id(&mut self, run: u64) {
         let mut database = self.database.lock();
         (database.history.run, database.history.started_us) = (run, database.store.now_us());
+        // A promoted master keeps `master_replid2`, as with a snapshot from its time as a replica.
+        database.history.promotions += u64::from(database.history.former_id != 0);
     }
 
-    /// Sets `master_replid2`, and whether the link to a master is up.
-    pub fn set_former_id(&mut self, id: u64, is_following: bool) {
+    /// Sets `master_replid2`, and the `master_replid` of a master to which the link is up.
+    pub fn set_former_id(&mut self, id: u64, followed: Option<u64>) {
         let history = &mut self.database.lock().history;
-        (history.former_id, history.is_following) = (id, is_following);
+        (history.former_id, history.followed) = (id, followed);
+    }
+
+    /// Its `master_replid` as a master.
+    pub fn replication_id(&self) -> u64 {
+        self.database.lock().history.promotions
     }
 
     /// Sets how many replicas are connected. If there are more than before, one has attached.

@@ -73,7 +73,7 @@ impl Server {
         let data = self.snapshot();
         let mut state = self.0.lock();
         let id = state.run_id + u64::try_from(state.redis.time().as_micros()).unwrap_or_default();
-        state.redis.set_former_id(id, false);
+        state.redis.set_former_id(id, None);
         state.promotion = Some((id, data));
     }
 
@@ -82,7 +82,8 @@ impl Server {
     pub(crate) fn resynchronize_with(&self, primary: &Self) {
         let promotion = primary.0.lock().promotion.clone();
         let id = promotion.filter(|(_, data)| *data == self.snapshot()).map_or(0, |(id, _)| id);
-        self.0.lock().redis.set_former_id(id, true);
+        let followed = primary.0.lock().redis.replication_id();
+        self.0.lock().redis.set_former_id(id, Some(followed));
     }
 
     /// Makes this server a replica. It loses its own data.

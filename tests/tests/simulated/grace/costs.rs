@@ -100,6 +100,22 @@ fn planned_failover_has_no_grace_unless_it_loses_writes() {
     });
 }
 
+/// The former master has yet to notice the restart, so it still shows its link as up.
+#[test]
+fn planned_failover_has_a_grace_if_the_new_master_restarts() {
+    play(async |network| {
+        let group = Replicated::start(network, 1, 2, 3);
+        let (session, _) = open(group.session(0)).await;
+        let guard = Mutex::new(&session, "held").unwrap().acquire().await.unwrap();
+        group.switch_over();
+        group.primary().restart(Duration::ZERO);
+        let start = Instant::now();
+        lock(&session).acquire().await.unwrap().release().await.unwrap();
+        assert!(start.elapsed() >= GRACE, "{:?}", start.elapsed());
+        guard.release().await.unwrap();
+    });
+}
+
 #[test]
 fn limit_that_fails_open_serves_the_requests_that_a_grace_would_refuse() {
     play(async |network| {
