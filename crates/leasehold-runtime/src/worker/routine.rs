@@ -50,7 +50,9 @@ pub(super) fn postpone_check(grants: &Grants, key: &[u8], plans: &[Arc<Plan>]) -
     }
     let grant = plans.iter().map(|plan| settings.first_lease(plan.options())).min()?;
     let grant = if spares { grant } else { Duration::MAX };
-    let confirmed = acquisitions.oldest_confirmation(plans, spares || cools_down)?;
+    // One slow reply is no reason to miss the end of a hold.
+    let spares_first = spares || cools_down || !health(&grants.core, key).is_strained();
+    let confirmed = acquisitions.oldest_confirmation(plans, spares_first)?;
     postpone(grants, key, confirmed, grant, has_few)
 }
 
