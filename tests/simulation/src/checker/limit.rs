@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use super::Checker;
 use crate::lock_state::LockState;
 use crate::promises::Promise;
@@ -10,6 +12,9 @@ use crate::promises::Promise;
 /// How long a number counts at least after a call, whatever becomes of its process. It is a minute after the last call
 /// that the server has recorded, and it records one in 10 s.
 const COUNTS: Duration = Duration::from_secs(45);
+
+/// A session states its number once in this time, unless the limit is higher.
+const RESTATED_WITHIN: Duration = Duration::from_secs(5);
 
 /// The numbers of the requests that let the lowest one apply.
 #[derive(Debug, Default)]
@@ -20,11 +25,13 @@ pub(super) struct Numbers {
     arrived: BTreeMap<u32, (String, u128)>,
     /// The same for the numbers that the server has lost.
     lost: BTreeMap<u32, (String, u128)>,
+    lost_at: Option<Instant>,
 }
 
 impl Numbers {
-    /// The server has lost the numbers. Each of them counts again with its next request.
+    /// The server has lost the numbers. Each of them counts again when it is next stated.
     pub(super) fn lost(&mut self) {
+        self.lost_at = Some(Instant::now());
         self.lost.append(&mut self.arrived);
     }
 }
@@ -52,10 +59,13 @@ impl Checker {
 
     /// Checks a command that has changed the lock.
     pub(super) fn check_limit(&self, lock: &LockState) {
-        let Numbers { expected, arrived, lost } = &mut self.state.lock().numbers;
+        let Numbers { expected, arrived, lost, lost_at } = &mut self.state.lock().numbers;
         for (label, _) in lock.entries() {
             if let Some(number) = expected.remove(label) {
-                arrived.insert(number, (label.clone(), lock.now_ms));
+                let may_be_unstated = lock.limit <= number
+                    && lost_at.is_some_and(|at| at.elapsed() < RESTATED_WITHIN);
+                let numbers = if may_be_unstated { &mut *lost } else { &mut *arrived };
+                numbers.insert(number, (label.clone(), lock.now_ms));
             }
         }
         for numbers in [&mut *arrived, &mut *lost] {
