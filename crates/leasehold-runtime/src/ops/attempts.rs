@@ -6,7 +6,7 @@ use crate::backend::Failure;
 use crate::clock::{Backoff, Moment};
 use crate::error::BackendError;
 
-/// No retry starts with less time left. Its reply would hardly arrive in time, leaving it unknown whether the call ran.
+/// No backoff ends with less time left for a retry. Its reply would hardly arrive in time, leaving it unknown whether the call ran.
 pub(super) const MIN_ATTEMPT_TIMEOUT: Duration = Duration::from_millis(10);
 
 /// A call got no reply, or was refused.

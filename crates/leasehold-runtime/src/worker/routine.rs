@@ -7,9 +7,10 @@
 //! That applies only to *routine* checks, which are unlikely to find anything. A check with a cause, such as a reminder, a
 //! failure or a new subscription, is always sent. So are the checks of a waiter that knows that it is first, because it watches
 //! for the end of a lease or pause (I25). With short holds, few waiters of a busy lock ever learn that they are first.
-//! At a server that is slow for its load (`backend/saturation.rs`), the checks of first waiters give way too, unless their
-//! lock has a cool-down. So do those of a session that
-//! waits for few names, or has short leases. A grant whose message is lost may then be missed.
+//!
+//! More checks give way at a server that is slow for its load (`backend/saturation.rs`): those of first waiters, and those of a
+//! session that waits for few names or has short leases. A grant whose message is lost may then be missed. A first waiter with
+//! `hold_at_least` still checks, because nothing else ends a cool-down.
 //!
 //! The checks of a waiter that polls, or has `wait_for_absent`, never give way.
 //!

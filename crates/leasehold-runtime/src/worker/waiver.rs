@@ -3,8 +3,8 @@
 //! A former master that follows the new one without a full resynchronization has no write that the new one lacks. Both then
 //! show the same `master_replid2`. It has to be the same process as before, because a restart may have cost it writes.
 //!
-//! The new master may have restarted too, from an older snapshot, while the link still seems up. It then has a new `master_replid`,
-//! so both have to agree on that as well.
+//! The new master may have restarted too. If it has loaded a snapshot from its time as a replica, its `master_replid2` is unchanged,
+//! and the former master may not have noticed yet. But every restart changes `master_replid`, so both have to agree on that too.
 
 use std::time::Duration;
 

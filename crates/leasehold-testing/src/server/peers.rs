@@ -35,7 +35,7 @@ impl Server {
     pub fn set_run_id(&mut self, run: u64) {
         let mut database = self.database.lock();
         (database.history.run, database.history.started_us) = (run, database.store.now_us());
-        // A promoted master keeps `master_replid2`, as with a snapshot from its time as a replica.
+        // A promoted master gets a new `master_replid`. It keeps `master_replid2`, as with a snapshot from its time as a replica.
         database.history.promotions += u64::from(database.history.former_id != 0);
     }
 
