@@ -138,7 +138,8 @@ fn target(cell: &Cell) -> Option<Bound> {
         (saturation::MEAN, ..) => AtLeast(0.8),
         (saturation::WORST, ..) => AtLeast(0.5),
         (saturation::RECOVERY, ..) => AtLeast(0.9),
-        (saturation::GAIN, _, "4") => AtLeast(1.5),
+        (saturation::GAIN, ..) => AtLeast(1.5),
+        (saturation::BESIDE, ..) => SAME_RATE,
 
         (fleet::SCRIPTS, _, fleet::LARGEST) => AtMost(1600.0),
         (fleet::restart::SECTION, ..) => AtMost(70.0),

@@ -3,13 +3,17 @@
 //!
 //! Work takes 500 ms on average, and each name gets a quarter more requests than it can serve. So a larger load has more names.
 //! What Redis can serve is measured first, for each kind of lock.
+//!
+//! A server that another application fills is not saturated by leasehold, so it has to serve as much as with the last version.
 
 pub mod load;
+mod neighbour;
 mod quota;
 
 use std::process::Stdio;
 
 use self::load::{Kind, Load, Outcome};
+use self::neighbour::Neighbour;
 use crate::Result;
 use crate::build::{Build, LAST_RELEASE, TREE};
 use crate::selection::Selection;
@@ -22,6 +26,8 @@ pub const MEAN: &str = "What it serves, as a share of the best with a smaller lo
 pub const WORST: &str = "The same in the worst five seconds";
 pub const RECOVERY: &str = "The share of a small load that it serves 5 s after the excess";
 pub const GAIN: &str = "What it serves, as a multiple of the last version";
+pub const BESIDE: &str =
+    "What it serves beside another application, as a share of the last version";
 pub const LOST: &str = "Guards that were lost at a saturated Redis";
 pub const FAILED: &str = "Outages and unknown outcomes at a saturated Redis";
 
@@ -39,6 +45,14 @@ const SHORT_SECONDS: usize = 8;
 
 /// The capacity is measured by doubling this rate until under half of it is served.
 const FIRST_RATE: f64 = 1000.0;
+
+/// With few sessions, the last version survives the largest load, and its rate varies widely. So the builds take turns.
+const GAIN_ROUNDS: usize = 5;
+
+/// The loads beside another application, in requests per second. A whole core serves several times as many.
+const MODEST_LOADS: [(Kind, f64); 3] =
+    [(Kind::Mutex, 2500.0), (Kind::Latch, 1000.0), (Kind::Latch, 2500.0)];
+const MODEST_SECONDS: usize = 30;
 
 /// The name of a row. `who` is a build, or rslock.
 pub fn row(kind: Kind, sessions: usize, who: &str) -> String {
@@ -63,7 +77,13 @@ pub async fn measure(selection: Selection<'_>) -> Result<Table> {
         }
         let capacity = capacity(kind).await?;
         for sessions in fleets {
-            sweep(&mut table, Load { kind, sessions, rate: capacity, seconds, calm_rate: None })
+            sweep(&mut table, Load::new(kind, sessions, capacity, seconds)).await?;
+        }
+    }
+    for (kind, rate) in MODEST_LOADS {
+        let row = format!("{}, {rate}/s, beside a neighbour", kind.name());
+        if text.split('|').any(|it| row.contains(it)) {
+            beside_neighbours(&mut table, &row, Load::new(kind, SESSIONS[0], rate, MODEST_SECONDS))
                 .await?;
         }
     }
@@ -71,8 +91,7 @@ pub async fn measure(selection: Selection<'_>) -> Result<Table> {
 }
 
 async fn capacity(kind: Kind) -> Result<f64> {
-    let mut load =
-        Load { kind, sessions: SESSIONS[0], rate: FIRST_RATE, seconds: 6, calm_rate: None };
+    let mut load = Load::new(kind, SESSIONS[0], FIRST_RATE, 6);
     loop {
         let served = run(Build::Tree, load).await?.steady_rate();
         if served < load.rate / 2.0 {
@@ -112,8 +131,30 @@ async fn sweep(table: &mut Table, full: Load) -> Result<()> {
             let peer = run(Build::Tree, Load { kind: Kind::Rslock, ..load }).await?.steady_rate();
             table.add([SERVED, &name(LAST_RELEASE), column], before);
             table.add([SERVED, &name(Kind::Rslock.name()), column], peer);
-            table.add([GAIN, &ours, column], served / before.max(1.0));
+            if calm_rate.is_some() && full.sessions == SESSIONS[0] {
+                measure_gain(table, [GAIN, &ours, column], load).await?;
+            }
         }
+    }
+    Ok(())
+}
+
+async fn measure_gain(table: &mut Table, place: [&str; 3], load: Load) -> Result<()> {
+    for _ in 0..GAIN_ROUNDS {
+        let served = run(Build::Tree, load).await?.steady_rate();
+        let before = run(Build::LastRelease, load).await?.steady_rate();
+        table.add_quotient(place, served / before.max(1.0));
+    }
+    Ok(())
+}
+
+async fn beside_neighbours(table: &mut Table, row: &str, load: Load) -> Result<()> {
+    for neighbour in Neighbour::ALL {
+        eprintln!("{row}: {}", neighbour.name());
+        let load = Load { neighbour: Some(neighbour), ..load };
+        let served = run(Build::Tree, load).await?.mean_rate();
+        let before = run(Build::LastRelease, load).await?.mean_rate();
+        table.add_quotient([BESIDE, row, neighbour.name()], served / before.max(1.0));
     }
     Ok(())
 }

@@ -61,6 +61,11 @@ impl Table {
         self.extend(Kind::Incidents, place, [count]);
     }
 
+    /// Adds the ratio of a round, for two figures that have no cells.
+    pub fn add_quotient(&mut self, place: [&str; 3], ratio: f64) {
+        self.extend(Kind::Ratio, place, [ratio]);
+    }
+
     /// Adds a column that divides two others.
     pub fn add_ratio(&mut self, section: &str, above: &str, below: &str) {
         let column = ratio(above, below);

@@ -1,5 +1,6 @@
 //! One run against a saturated server, in a process of its own.
 
+use std::any::Any;
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -11,6 +12,7 @@ use rslock::LockManager;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
+use super::neighbour::Neighbour;
 use super::quota::Quota;
 use crate::Result;
 use crate::server::Server;
@@ -59,6 +61,14 @@ pub struct Load {
     pub seconds: usize,
     /// The rate that follows, if the recovery is measured.
     pub calm_rate: Option<f64>,
+    /// It takes the place of the quota.
+    pub neighbour: Option<Neighbour>,
+}
+
+impl Load {
+    pub fn new(kind: Kind, sessions: usize, rate: f64, seconds: usize) -> Self {
+        Self { kind, sessions, rate, seconds, calm_rate: None, neighbour: None }
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -112,14 +122,17 @@ pub async fn put_load(load: &str) -> Result<()> {
             .push(Session::builder(server.url().as_str())?.on_event(count).connect().await?);
         fleet.managers.push(LockManager::new(vec![server.url()]));
     }
-    let quota = Quota::impose(&server).await?;
+    let hindrance: Box<dyn Any> = match load.neighbour {
+        Some(neighbour) => Box::new(neighbour.start(&server).await?),
+        None => Box::new(Quota::impose(&server).await?),
+    };
     let served = fleet.offer(load.rate, load.seconds, load.rate / RATE_PER_NAME).await?;
     let mut recovery = 0.0;
     if let Some(rate) = load.calm_rate {
         let calm = fleet.offer(rate, 2 * RECOVERY_SECONDS, load.rate / RATE_PER_NAME).await?;
         recovery = mean(&calm[RECOVERY_SECONDS..]) / rate;
     }
-    drop(quota);
+    drop(hindrance);
     let outcome =
         Outcome { served, lost: LOST.load(Relaxed), failed: FAILED.load(Relaxed), recovery };
     println!("{}", serde_json::to_string(&outcome)?);

@@ -1,0 +1,62 @@
+//! Another application, whose scripts take all the time that a server has left.
+
+use std::time::{Duration, Instant};
+
+use redis::Script;
+use serde::{Deserialize, Serialize};
+use tokio::task::JoinSet;
+
+use crate::Result;
+use crate::server::{Server, connect};
+
+/// Each has one script in flight, so a turn of the server's event loop takes at least 240 ms.
+const CONNECTIONS: usize = 30;
+const SCRIPT_TIME: Duration = Duration::from_millis(8);
+
+/// A trial with this many steps shows how many take [`SCRIPT_TIME`].
+const TRIAL_STEPS: u32 = 200_000;
+
+/// What its scripts spend their time on.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub enum Neighbour {
+    Computes,
+    Writes,
+}
+
+impl Neighbour {
+    pub const ALL: [Self; 2] = [Self::Computes, Self::Writes];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Computes => "scripts that compute",
+            Self::Writes => "scripts that write",
+        }
+    }
+
+    /// It runs until the result is dropped.
+    pub async fn start(self, server: &Server) -> Result<JoinSet<()>> {
+        let step = match self {
+            Self::Computes => "sum = sum + math.sqrt(i)",
+            Self::Writes => {
+                "redis.call('HSET', KEYS[1], i % 1000, redis.call('GET', KEYS[2]) or i)"
+            }
+        };
+        let script = Script::new(&format!("local sum = 0 for i = 1, ARGV[1] do {step} end"));
+        let run = async move |connection: &mut _, steps: u32| {
+            script.key(&["table", "value"]).arg(steps).invoke_async::<()>(connection).await
+        };
+        let (mut connection, began) = (connect(&server.url()).await, Instant::now());
+        run(&mut connection, TRIAL_STEPS).await?;
+        let steps = (f64::from(TRIAL_STEPS) * SCRIPT_TIME.div_duration_f64(began.elapsed())) as u32;
+        let mut tasks = JoinSet::new();
+        for _ in 0..CONNECTIONS {
+            let (mut connection, run) = (connect(&server.url()).await, run.clone());
+            tasks.spawn(async move {
+                loop {
+                    run(&mut connection, steps).await.expect("the neighbour's script runs");
+                }
+            });
+        }
+        Ok(tasks)
+    }
+}
