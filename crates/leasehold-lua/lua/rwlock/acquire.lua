@@ -81,11 +81,30 @@ quick = not is_alone and each_short_path(group, take_quickly)
 if quick then return quick end
 
 --#include terms
+--#include join
+
+terms = read_terms(terms)
+
+-- The next most usual case: the only hold is a writer of another owner, so no waiter fits.
+if mode ~= 'try' then
+  quick = each_lock(group, function(at, first, last)
+    local holds, queue, gone, _, timeouts, notes = keys_of(group, at)
+    local writer, deadline, second, _, third = unpack(redis.call('ZRANGE', holds, '0', '2', 'WITHSCORES'))
+    if second ~= '~w' or third or deadline + 0 <= now_ms then return end
+    local function is_newcomer(id, owner)
+      return writer ~= id and writer ~= '-' .. id and redis.call('HEXISTS', notes, '=' .. owner) == 0
+    end
+    local lock = { terms = terms, queue = queue, gone = gone, timeouts = timeouts, most = tonumber(mode) }
+    lock.reply_end = now_text
+    join(group, lock, first, last, deadline - now_ms, function() return true end, is_newcomer)
+  end)
+  if quick then return quick end
+end
+
 --#include rwlock
 --#include acquire
 --#include each_call
 
-terms = read_terms(terms)
 return each_acquire(group, function(at, call)
   return acquire(RwLock.open(terms, keys_of(group, at)), lease_ms, mode, words_of(group, call))
 end)
