@@ -24,8 +24,8 @@ pub(crate) struct Database {
     pub(crate) history: History,
     /// The bytes in use and their limit, if `INFO` shows a policy that evicts.
     pub(crate) memory: Option<(u64, u64)>,
-    /// The calls and microseconds that `INFO` shows for scripts.
-    pub(crate) script_usage: (u64, u64),
+    /// The calls and microseconds that `INFO` shows for scripts, and the microseconds of their commands.
+    pub(crate) script_usage: (u64, u64, u64),
     /// The links of replicas that `INFO` lists, dead ones included. If there are none, it lists a healthy one for each replica.
     pub(crate) links: Vec<String>,
 }

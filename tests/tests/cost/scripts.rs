@@ -252,7 +252,7 @@ fn script_cost_does_not_grow_with_the_crowd() {
     assert_same_costs("waiting for a latch", &few, &many);
 }
 
-/// By these commands, a session tells its own load from that of another application (`worker/load.rs` in `leasehold-runtime`).
+/// By these commands, a session tells its own load from that of another application (`backend/usage.rs` in `leasehold-runtime`).
 #[test]
 fn frequent_scripts_leave_their_signs_in_the_statistics() {
     let signs: [&[&str]; 2] =

@@ -89,6 +89,12 @@ impl Info {
         Some([field("calls=")?, field("usec=")?])
     }
 
+    /// From the section `cpu`: the CPU time of the server's process.
+    pub(crate) fn cpu_time(&self) -> Option<Duration> {
+        let read = |field| Duration::try_from_secs_f64(self.get(field)?.parse().ok()?).ok();
+        read("used_cpu_user")?.checked_add(read("used_cpu_sys")?)
+    }
+
     pub(crate) fn is_replica(&self) -> Option<bool> {
         self.get("role").map(|role| role != "master")
     }

@@ -20,7 +20,7 @@
 //!   `resolver` looks up its host name, and `identity` checks that the expected server has answered.
 //!   `slow_handshakes` extends the timeout of TLS handshakes that keep timing out.
 //! - `greeting` asks a new connection for its master's role and incarnation, and `screening` lets calls pass accordingly.
-//! - `info` reads `INFO`, and `node_list` reads `CLUSTER NODES` for operators.
+//! - `info` reads `INFO`, `usage` judges its statistics, and `node_list` reads `CLUSTER NODES` for operators.
 //! - `failure` classifies errors. `tls` and `diagnosis` find the causes that redis-rs does not report.
 
 mod abilities;
@@ -60,6 +60,7 @@ mod sources;
 mod subscription;
 mod tls;
 mod topology;
+mod usage;
 
 pub(crate) use address::Address;
 pub(crate) use connect::Timeouts;
@@ -73,9 +74,10 @@ pub(crate) use info::{Eviction, Info, REPLICATION, check_same_history, read_time
 pub(crate) use moved_slots::MovedSlots;
 pub use node_list::{NodeList, OpenSlot};
 pub(crate) use router::{Router, key_of, twice};
-pub(crate) use saturation::{DelayCause, MAX_UNEXPLAINED_DELAY, Pace};
+pub(crate) use saturation::{DelayCause, MAX_UNSATURATED_DELAY, Pace};
 pub(crate) use script::Step;
 pub(crate) use shards::Shards;
 pub(crate) use slots::{CLUSTER_SLOTS, claims_slot, has_unnamed_node};
 pub(crate) use subscription::{Subscription, SubscriptionEvent};
 pub(crate) use topology::Topology;
+pub(crate) use usage::{Finding, SPACING, Usage};

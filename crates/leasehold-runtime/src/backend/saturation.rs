@@ -4,8 +4,8 @@
 //! too busy to read. Giving way would cure none of these. So the worker asks the server for the [`DelayCause`] (`worker/load.rs`).
 //!
 //! That takes two slow round trips, and not every server can tell. Until the cause is known, only a delay that grows counts: the
-//! first of a *streak* of slow replies sets a *level*, and later ones have to be well above it. That alone is not stable in a
-//! fleet, where the sessions with the highest levels crowd out the others, until those raise their levels too.
+//! first of a *streak* of slow replies sets a *level*, which excused ones raise. Others have to be well above it. That alone
+//! is not stable in a fleet, where the sessions with the highest levels crowd out the others, until those raise their levels too.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,13 +24,13 @@ const MAX_TIMELY_DELAY: Duration = Duration::from_millis(50);
 const MIN_SATURATED_DELAY: Duration = Duration::from_millis(400);
 
 /// A longer delay of unknown cause always shows a saturation, because calls are about to time out.
-const MAX_UNSATURATED_DELAY: Duration = Duration::from_millis(1400);
+pub(crate) const MAX_UNSATURATED_DELAY: Duration = Duration::from_millis(1400);
 
 /// A saturation lasts until giving way has shortened the delay to this, or to the level.
 pub(super) const MAX_RELIEVED_DELAY: Duration = Duration::from_millis(200);
 
 /// A longer delay is worth asking for its cause.
-pub(crate) const MAX_UNEXPLAINED_DELAY: Duration = Duration::from_millis(100);
+pub(super) const MAX_UNEXPLAINED_DELAY: Duration = Duration::from_millis(100);
 
 /// A session with fewer such replies has too little to hold back.
 const SLOW_REPLIES_PER_QUESTION: u64 = 8;
@@ -48,13 +48,15 @@ const MIN_STANDING_TIME: Duration = Duration::from_millis(750);
 /// Why replies are slow.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum DelayCause {
-    /// The server is busy with many short scripts of leasehold. No level counts then.
+    /// The server is busy with the scripts of leasehold. No level counts then.
     Load,
     /// Such scripts fill its time, but it answers another connection quickly. A busy runtime beside another application's
     /// scripts looks the same, so only calls that would be refused anyway back off.
     Busy,
     /// The server had time to spare, or spent it on something else. No delay shows a saturation then.
     Other,
+    /// It looks like a load, but another application's scripts have had a part in it lately. The level decides.
+    Unknown,
 }
 
 /// How a reply compares with what its server can do.
@@ -205,6 +207,8 @@ impl SaturationDetector {
             self.level.set(delay);
             self.level_expires.set(Moment::NEVER);
             self.stands_from.set(answered.plus(MIN_STANDING_TIME));
+        } else if is_ahead(&self.excused_until) {
+            self.level.set(self.level.get().max(delay));
         }
         let begins = delay > self.threshold() && !is_ahead(&self.excused_until);
         let new = begins.then_some(Saturation { began: answered, longest: delay });
@@ -308,6 +312,17 @@ mod tests {
             detector.explain(DelayCause::Other, crate::clock::now());
             assert_eq!(paces(&detector, &[1, 100, 1900]), [Timely, Excused, Excused]);
             assert!(!detector.is_strained());
+        });
+    }
+
+    #[test]
+    fn excused_delay_stays_the_level() {
+        loom::model(|| {
+            let detector = SaturationDetector::new();
+            detector.explain(DelayCause::Other, crate::clock::now());
+            paces(&detector, &[1, 100, 500]);
+            detector.explain(DelayCause::Unknown, crate::clock::now());
+            assert_eq!(paces(&detector, &[550, 900, 1200]), [Steady, Late, Saturated]);
         });
     }
 

@@ -22,11 +22,14 @@ pub(super) fn info(database: &mut Database, wanted: Arguments<'_>) -> Outcome {
     let evicting = |(used, limit)| {
         format!("used_memory:{used}\r\nmaxmemory:{limit}\r\nmaxmemory_policy:volatile-lru")
     };
-    let (calls, us) = database.script_usage;
+    let (calls, us, sign_us) = database.script_usage;
     // As if each script ran both commands once.
-    let usage = |command, us| format!("cmdstat_{command}:calls={calls},usec={us}");
+    let usage = |(command, us)| format!("cmdstat_{command}:calls={calls},usec={us}");
     let sections = [
-        ("Commandstats", [usage("evalsha", us), usage("time", 0), usage("exists", 0)].join("\r\n")),
+        (
+            "Commandstats",
+            [("evalsha", us), ("time", 0), ("exists", sign_us)].map(usage).join("\r\n"),
+        ),
         (
             "Server",
             format!(

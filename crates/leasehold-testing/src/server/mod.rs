@@ -216,11 +216,11 @@ impl Server {
         self.database.lock().history.evictions += 1;
     }
 
-    /// Adds to the calls and microseconds that `INFO` shows for scripts.
+    /// Adds to the calls and microseconds that `INFO` shows for scripts, and to the microseconds of their commands.
     #[doc(hidden)]
-    pub fn show_script_usage(&mut self, calls: u64, us: u64) {
+    pub fn show_script_usage(&mut self, calls: u64, us: u64, command_us: u64) {
         let usage = &mut self.database.lock().script_usage;
-        *usage = (usage.0 + calls, usage.1 + us);
+        *usage = (usage.0 + calls, usage.1 + us, usage.2 + command_us);
     }
 
     /// Lets `INFO` show a policy that evicts, and this many bytes in use out of this limit.

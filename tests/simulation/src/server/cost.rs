@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 use super::{Server, calls};
 
@@ -31,6 +31,18 @@ impl Server {
     /// From now on, the server needs this long for each byte that it receives.
     pub fn slow_down(&self, work_per_byte: Duration) {
         self.0.lock().cost.per_byte = work_per_byte;
+    }
+
+    /// Runs a script of another application, which takes this long. Returns when it has ended.
+    pub async fn run_foreign_script(&self, span: Duration) {
+        let end = {
+            let mut state = self.0.lock();
+            state.busy_until = state.busy_until.max(Instant::now()) + span;
+            state.busy_until
+        };
+        sleep_until(end).await;
+        let us = span.as_micros().try_into().unwrap_or(u64::MAX);
+        self.0.lock().redis.show_script_usage(1, us, 0);
     }
 
     /// The number of calls that the server has begun, counted as for their [cost](Self::set_cost).

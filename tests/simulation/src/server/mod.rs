@@ -236,7 +236,7 @@ impl Server {
             sleep_until(free).await;
         }
         let us = work.as_micros().try_into().unwrap_or(u64::MAX);
-        self.0.lock().redis.show_script_usage(calls, us);
+        self.0.lock().redis.show_script_usage(calls, us, us / 10);
     }
 
     fn show_calls(&self, id: ConnectionId, sent: Instant, bytes: &[u8]) {

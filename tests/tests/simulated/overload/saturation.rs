@@ -1,21 +1,19 @@
 //! New work gives way to a saturated server, and to no other.
 
+mod latches;
+mod other_causes;
+
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures_util::StreamExt;
 use futures_util::future::{join, join_all, join3};
-use futures_util::stream::FuturesUnordered;
-use leasehold_latch::{Latch, LatchError};
 use leasehold_multi_lock::MultiLock;
 use leasehold_runtime::{AcquireError, BackendErrorKind, Event, LockOptions};
 use leasehold_tests::scenarios::{Client, Kind, Rig, simulated};
 use leasehold_tests::units::{MS, SECOND};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
-
-use crate::client::spawn;
 
 /// The server runs 250 calls a second. So it can serve at most 125 requests for a lock, and 62 for a latch.
 const COST: Duration = Duration::from_millis(4);
@@ -296,104 +294,6 @@ fn fleet_recovers_from_a_burst_that_times_out() {
     });
 }
 
-/// Each request arms a latch and waits for it. Another session counts it down half a second later.
-#[test]
-fn saturated_server_keeps_opening_latches() {
-    simulated(&[Kind::Mutex], async |rig| {
-        let (clients, tally) = (fleet(rig, 4).await, Arc::new(Tally::default()));
-        let latches = AtomicU32::new(0);
-        let request = |number: usize| {
-            let name = latches.fetch_add(1, Relaxed).to_string();
-            let [waiter, worker] = [number, number + 1].map(|it| &clients[it % clients.len()]);
-            let [awaited, counted] =
-                [waiter, worker].map(|it| Latch::new(it.session(), &name).unwrap());
-            let (armed, is_armed) = tokio::sync::oneshot::channel();
-            let counts = tally.clone();
-            spawn(worker, async move {
-                if is_armed.await.is_ok() {
-                    sleep(500 * MS).await;
-                    counted.count_down().await.map(drop).unwrap_or_else(|error| counts.note(error));
-                }
-            });
-            let tally = tally.clone();
-            spawn(waiter, async move {
-                match awaited.arm(1).await {
-                    Ok(_) => {
-                        armed.send(()).unwrap();
-                        tally.served.fetch_add(awaited.wait().await.is_ok().into(), Relaxed);
-                    }
-                    Err(LatchError::Backend { source, .. })
-                        if source.to_string().contains("overloaded") => {}
-                    Err(error) => tally.note(error),
-                }
-            });
-        };
-        serves_and_recovers(50, 30, async |rate, seconds| {
-            offer(rate, seconds, &tally, request).await
-        })
-        .await;
-        assert_eq!(*tally.errors.lock().unwrap(), [""; 0]);
-        sleep(5 * SECOND).await;
-        rig.lose_data().await;
-    });
-}
-
-/// The server needs five response timeouts for them.
-#[test]
-fn each_count_of_a_burst_gets_its_result() {
-    simulated(&[Kind::Mutex], async |rig| {
-        let client = rig.client().await;
-        let latch = Latch::new(client.session(), "batch").unwrap();
-        client.run(latch.arm(10_000)).await.unwrap();
-        rig.simulation().1.set_cost(MS);
-        let counts = client.run(join_all((0..10_000).map(|_| latch.count_down()))).await;
-        let mut left = Vec::from_iter(counts.into_iter().map(Result::unwrap));
-        left.sort_unstable();
-        assert!(left.into_iter().eq(0..10_000));
-        rig.lose_data().await;
-    });
-}
-
-#[test]
-fn arm_gives_up_unsent_at_a_saturated_server() {
-    simulated(&[Kind::Mutex], async |rig| {
-        let clients = fleet(rig, 1).await;
-        let latches = (0..5_000).map(|it| Latch::new(clients[0].session(), it.to_string()));
-        let latches = Vec::from_iter(latches.map(Result::unwrap));
-        let arm = async |(number, latch): (u32, &Latch)| {
-            sleep(MS * number).await;
-            latch.arm(1).await.err()
-        };
-        let errors = clients[0].run(join_all((0..).zip(&latches).map(arm))).await;
-        rig.simulation().1.set_cost(Duration::ZERO);
-        assert!(errors.iter().flatten().count() >= 1_000);
-        for (latch, error) in latches.iter().zip(errors) {
-            let Some(error) = error else { continue };
-            let LatchError::Backend { source, .. } = error else { panic!("{error}") };
-            assert_eq!(source.kind(), BackendErrorKind::Overloaded);
-            assert!(matches!(clients[0].run(latch.arm(2)).await, Ok(true)), "it was not armed");
-        }
-        rig.lose_data().await;
-    });
-}
-
-#[test]
-fn burst_of_arms_at_a_distant_server_takes_few_round_trips() {
-    simulated(&[Kind::Mutex], async |rig| {
-        rig.simulation().0.set_round_trip(200 * MS);
-        let client = rig.client().await;
-        let latches = (0..10_000).map(|it| Latch::new(client.session(), it.to_string()));
-        let latches = Vec::from_iter(latches.map(Result::unwrap));
-        client.run(latches[0].arm(1)).await.unwrap();
-        let began = Instant::now();
-        let armed = client.run(join_all(latches.iter().map(|it| it.arm(1)))).await;
-        assert!(armed.iter().all(Result::is_ok));
-        assert!(began.elapsed() < 4 * 200 * MS, "{:?}", began.elapsed());
-        rig.simulation().0.set_round_trip(MS);
-        rig.lose_data().await;
-    });
-}
-
 /// Stalls replace connections. Only at a new incarnation does the first call of a script have to travel alone.
 #[test]
 fn new_connection_to_the_same_server_knows_its_scripts() {
@@ -416,183 +316,4 @@ fn new_connection_to_the_same_server_knows_its_scripts() {
         assert!(many < one + 100 * MS, "{many:?} against {one:?}");
         rig.simulation().0.set_round_trip(MS);
     });
-}
-
-#[test]
-fn queued_counts_fail_unsent_in_an_outage() {
-    simulated(&[Kind::Mutex], async |rig| {
-        let client = rig.client().await;
-        let latch = Latch::new(client.session(), "batch").unwrap();
-        client.run(latch.arm(10_000)).await.unwrap();
-        rig.simulation().1.freeze(10 * SECOND);
-        let began = Instant::now();
-        let counts = client.run(join_all((0..3_000).map(|_| latch.count_down()))).await;
-        assert!(began.elapsed() < 5 * SECOND, "{:?}", began.elapsed());
-        let unsent =
-            counts.iter().filter(|it| matches!(it, Err(LatchError::Backend { .. }))).count() as u64;
-        sleep(10 * SECOND).await;
-        assert!(unsent >= 1_000, "{unsent}");
-        assert!(client.run(latch.count_down()).await.unwrap() >= 7_000 + unsent - 1);
-        rig.lose_data().await;
-    });
-}
-
-/// Returns how many locks 100 tasks acquire and release in 20 s, with some work in between.
-async fn throughput(client: &Client) -> u32 {
-    let end = Instant::now() + 20 * SECOND;
-    let task = async |number: u64| {
-        let lock = client.lock_with(&number.to_string(), LockOptions::default());
-        let mut count = 0;
-        while Instant::now() < end {
-            let hold = lock.acquire().await;
-            sleep(Duration::from_millis(number % 30)).await;
-            hold.release().await;
-            count += 1;
-        }
-        count
-    };
-    join_all((0..100).map(task)).await.into_iter().sum()
-}
-
-/// A task needs two of the neighbour's scripts for each lock.
-#[test]
-fn slow_scripts_of_a_neighbour_throttle_nothing() {
-    simulated(&[Kind::Mutex], async |rig| {
-        let client = rig.client().await;
-        client.lock().acquire().await.release().await;
-        let server = rig.simulation().1.clone();
-        let _neighbour = JoinSet::from_iter([async move {
-            loop {
-                server.freeze(149 * MS);
-                sleep(150 * MS).await;
-            }
-        }]);
-        let served = throughput(&client).await;
-        assert!(f64::from(served) >= 0.9 * 100.0 * 20.0 / 0.3, "{served}");
-    });
-}
-
-#[test]
-fn server_that_moves_away_throttles_nothing() {
-    for round_trip in [80 * MS, 300 * MS] {
-        simulated(&[Kind::Mutex], async move |rig| {
-            let client = rig.client().await;
-            client.lock().acquire().await.release().await;
-            rig.simulation().0.set_round_trip(round_trip);
-            let served = throughput(&client).await;
-            let possible = 100.0 * (20 * SECOND).div_duration_f64(2 * round_trip + 15 * MS);
-            assert!(f64::from(served) >= 0.9 * possible, "{served} of {possible}");
-            rig.simulation().0.set_round_trip(MS);
-        });
-    }
-}
-
-/// The first slow reply sets a low level, so all later ones are late. They are too quick to be excused.
-#[test]
-fn server_that_moves_away_gradually_throttles_nothing() {
-    simulated(&[Kind::Mutex], async |rig| {
-        let (client, network) = (rig.client().await, rig.simulation().0);
-        client.lock().acquire().await.release().await;
-        let moves = async {
-            for round_trip in (20..=180).step_by(10) {
-                network.set_round_trip(round_trip * MS);
-                sleep(60 * MS).await;
-            }
-        };
-        let request = async |number: u32| {
-            sleep(MS * number).await;
-            let lock = client.lock_with(&number.to_string(), LockOptions::default());
-            lock.acquire_within(2 * SECOND).await.is_ok()
-        };
-        let requests: FuturesUnordered<_> = (0..5000).map(request).collect();
-        let ((), served) = tokio::join!(moves, requests.collect::<Vec<_>>());
-        assert_eq!(served.into_iter().filter(|it| *it).count(), 5000);
-        network.set_round_trip(MS);
-    });
-}
-
-/// Returns how many of 1,000 requests for free locks are served. They arrive within ten seconds.
-async fn served_of_a_light_load(client: &Client) -> usize {
-    let request = async |number: u32| {
-        sleep(10 * MS * number).await;
-        let lock = client.lock_with(&number.to_string(), LockOptions::default());
-        tokio::spawn(async move { lock.acquire_within(5 * SECOND).await.is_ok() }).await.unwrap()
-    };
-    join_all((0..1000).map(request)).await.into_iter().filter(|it| *it).count()
-}
-
-#[test]
-fn long_stalls_refuse_no_light_load() {
-    for (stall, gap) in [(500 * MS, 2 * MS), (900 * MS, 20 * MS)] {
-        simulated(&[Kind::Mutex], async move |rig| {
-            let client = rig.client().await;
-            client.lock().acquire().await.release().await;
-            let server = rig.simulation().1.clone();
-            let neighbour = JoinSet::from_iter([async move {
-                loop {
-                    server.freeze(stall);
-                    sleep(stall + gap).await;
-                }
-            }]);
-            assert_eq!(served_of_a_light_load(&client).await, 1000, "{stall:?}");
-            drop(neighbour);
-            client.is_idle().await;
-        });
-    }
-}
-
-#[test]
-fn moved_server_with_jitter_refuses_no_light_load() {
-    simulated(&[Kind::Mutex], async |rig| {
-        let client = rig.client().await;
-        client.lock().acquire().await.release().await;
-        let (network, mut random) = (rig.simulation().0, fastrand::Rng::with_seed(1));
-        let jitter = async {
-            loop {
-                network.set_round_trip(Duration::from_millis(random.u64(300..700)));
-                sleep(50 * MS).await;
-            }
-        };
-        tokio::select! {
-            biased;
-            () = jitter => {}
-            served = served_of_a_light_load(&client) => assert_eq!(served, 1000),
-        }
-        network.set_round_trip(MS);
-        client.is_idle().await;
-    });
-}
-
-/// Each of these delays grows as a queue would. Only the server can tell that it has time to spare.
-#[test]
-fn growing_delays_of_an_idle_server_refuse_no_light_load() {
-    for (first, least, most) in [(1600, 500, 500), (100, 20, 900), (100, 900, 900)] {
-        simulated(&[Kind::Mutex], async move |rig| {
-            let client = rig.client().await;
-            client.lock().acquire().await.release().await;
-            let (network, mut random) = (rig.simulation().0, fastrand::Rng::with_seed(1));
-            let delays = async {
-                network.set_round_trip(Duration::from_millis(first));
-                sleep(SECOND).await;
-                loop {
-                    network.set_round_trip(Duration::from_millis(random.u64(least..=most)));
-                    sleep(300 * MS).await;
-                }
-            };
-            let three_loads = async {
-                let mut served = Vec::new();
-                for _ in 0..3 {
-                    served.push(served_of_a_light_load(&client).await);
-                }
-                served
-            };
-            tokio::select! {
-                biased;
-                () = delays => {}
-                served = three_loads => assert!(served[0] >= 800 && served[1..] == [1000; 2], "{least} to {most}: {served:?}"),
-            }
-            network.set_round_trip(MS);
-            client.is_idle().await;
-        });
-    }
 }

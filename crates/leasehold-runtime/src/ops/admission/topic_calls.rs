@@ -244,17 +244,18 @@ async fn send_queued(
     let outcome =
         send_while(core, Caller::User, &call, until, || !reply_to.is_closed(), || ()).await;
     let latency = now().since(sent);
-    let pace = match work {
+    let found = health(core, &call).pace(latency);
+    let pace = match (work, found) {
         // Like a release, it ends waits, so it never gives way.
-        Work::Begun if health(core, &call).pace(latency) == Pace::Timely => Pace::Timely,
-        Work::Begun => Pace::Steady,
-        Work::New if polls_wait(core, &call) => Pace::Saturated,
-        Work::New => health(core, &call).pace(latency),
+        (Work::Begun, Pace::Late | Pace::Saturated) => Pace::Steady,
+        (Work::New, _) if polls_wait(core, &call) => Pace::Saturated,
+        (_, pace) => pace,
     };
     let sample = outcome.is_ok().then(|| LatencySample {
         permit,
         latency,
         pace,
+        shows_load: matches!(found, Pace::Late | Pace::Saturated),
         ..LatencySample::default()
     });
     drop(reply_to.send(outcome));

@@ -42,6 +42,10 @@ pub(super) const STALL_TIMEOUT: Duration = Duration::from_millis(125);
 /// How much a timely reply may add to the window. That restores the fast path's number of calls in one round trip.
 const MAX_GROWTH: usize = MAX_DIRECT_CALLS / MIN_WINDOW - 1;
 
+/// Beside another application's scripts, a call waits for one to two turns of the server, whatever the window. So up to this
+/// latency, a late reply that shows no load still lets an elastic window grow, by a quarter in each round trip.
+const MAX_HARMLESS_LATENCY: Duration = Duration::from_secs(1);
+
 pub(crate) struct Window {
     size: usize,
     in_flight: usize,
@@ -50,8 +54,8 @@ pub(crate) struct Window {
     /// The window was not fully open after the latest reply. A stall does not set this: the connection may just be
     /// dead.
     is_congested: bool,
-    /// Counts up to the size of a narrow window.
-    late_replies: usize,
+    /// Counts towards the next slow growth.
+    slow_replies: usize,
     /// The calls go in no batches, so a distant server may get more than [`MAX_WINDOW`].
     is_elastic: bool,
 }
@@ -97,7 +101,7 @@ impl Default for Window {
             in_flight: 0,
             baseline: Duration::MAX,
             is_congested: false,
-            late_replies: 0,
+            slow_replies: 0,
             is_elastic: false,
         }
     }
@@ -174,13 +178,18 @@ impl Window {
         } else if sample.pace == Pace::Steady && self.is_narrow() {
             // It doubles in each round trip, however distant the server seems.
             self.size += 1;
+        } else if matches!(sample.pace, Pace::Excused | Pace::Steady)
+            && self.is_elastic
+            && !(is_timely || sample.shows_load)
+            && sample.latency <= MAX_HARMLESS_LATENCY
+        {
+            self.grow_after(4);
         } else if sample.pace == Pace::Late
             && (self.is_narrow() || sample.shows_standing_queue && is_timely)
         {
             // One more call in each round trip. Doubling would overshoot before a saturation shows, and the baseline may
             // include the others' calls.
-            self.late_replies = (self.late_replies + 1) % self.size;
-            self.size += usize::from(self.late_replies == 0 && self.size < MAX_WINDOW);
+            self.grow_after(self.size);
         } else if is_timely {
             self.size = match self.is_elastic && sample.pace == Pace::Timely {
                 true => {
@@ -205,6 +214,12 @@ impl Window {
 
     pub(super) fn stalled(&mut self) {
         self.size = self.size.min(MAX_WINDOW / 4);
+    }
+
+    /// Adds one call for this many replies.
+    fn grow_after(&mut self, replies: usize) {
+        self.slow_replies = (self.slow_replies + 1) % replies;
+        self.size += usize::from(self.slow_replies == 0 && self.size < MAX_WINDOW);
     }
 
     /// The longest timely latency, as a multiple of that of a nearby server.
