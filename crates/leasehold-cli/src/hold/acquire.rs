@@ -114,10 +114,13 @@ impl Acquirer {
         }
     }
 
-    /// Extends the lease to `ttl`. A lock that the previous holder handed over starts with only a short lease.
+    /// Extends the lease to `ttl`. A lock that the previous holder handed over starts with only a short lease. One
+    /// that was free needs no further round trip.
     async fn extend_to_ttl(&self, guard: Guard<Any>) -> Result<Guard<Any>, Failure> {
         self.was_accepted.set(true);
-        guard.extend(self.ttl).await?;
+        if guard.remaining() < self.ttl - self.ttl / 20 {
+            guard.extend(self.ttl).await?;
+        }
         Ok(guard)
     }
 

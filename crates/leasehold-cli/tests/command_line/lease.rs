@@ -189,3 +189,29 @@ async fn leader_starts_again_in_its_next_term() {
     leader.signal(Signal::TERM);
     assert_eq!(leader.wait().code(), Some(128 + 15));
 }
+
+/// A lock that is handed over begins with the grant lease of 10 s. A free one has its whole lease, so it needs no renewal.
+#[tokio::test]
+async fn only_a_lock_that_was_handed_over_is_extended_at_once() {
+    let server = Server::start();
+    assert_eq!(ended(&server, &["lock", "a", "--", "true"]).0, 0);
+    assert_eq!(server.command_calls().await.of(&["zremrangebyrank"]), 0, "no renewal");
+
+    let session = session(&server.url()).await;
+    let lock = mutex(&session, "a", LockOptions::default());
+    let guard = lock.acquire().await.unwrap();
+    let mut command = Pipe::new();
+    let script = ["sh", "-c", "echo ready >\"$0\"; sleep 60", &command.path()];
+    let arguments = [&["lock", "a", "--ttl", "60s", "--"], &script[..]].concat();
+    let _running = Running::start(&mut leasehold(&server.url(), &arguments));
+    eventually(PATIENCE, "it waits", async || {
+        server.keys().await.iter().any(|it| it.ends_with(b":queue"))
+    })
+    .await;
+    guard.release().await.unwrap();
+    command.hear("ready").await;
+    let mut ask = redis::cmd("PTTL");
+    let left_ms: u64 =
+        ask.arg("lh1:mutex:{a}").query_async(&mut server.connection().await).await.unwrap();
+    assert!(left_ms > 30_000, "{left_ms}");
+}
