@@ -19,7 +19,6 @@ mod call;
 mod cause;
 mod controller;
 mod dispatcher;
-mod gaps;
 mod report;
 mod slow_start;
 mod topic_calls;

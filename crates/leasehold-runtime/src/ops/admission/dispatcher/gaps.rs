@@ -6,8 +6,8 @@ use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;
 
-use super::controller::MAX_QUEUEING_DELAY;
 use crate::clock::{Moment, now, sleep_until};
+use crate::ops::admission::controller::MAX_QUEUEING_DELAY;
 use crate::sync::Mutex;
 use crate::tokio_quirks::was_blocked;
 
