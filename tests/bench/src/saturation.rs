@@ -62,6 +62,8 @@ pub fn row(kind: Kind, sessions: usize, who: &str) -> String {
 /// Measures the selected rows.
 pub async fn measure(selection: Selection<'_>) -> Result<Table> {
     let text = selection.text();
+    // `--published` doesn't build the last version.
+    let compares = selection != Selection::Published;
     let seconds = std::env::var("BENCH_SATURATION_SECONDS").map_or(Ok(60), |it| it.parse())?;
     let mut table = Table::new(format!(
         "{}. Redis gets {} % of a core.",
@@ -77,12 +79,12 @@ pub async fn measure(selection: Selection<'_>) -> Result<Table> {
         }
         let capacity = capacity(kind).await?;
         for sessions in fleets {
-            sweep(&mut table, Load::new(kind, sessions, capacity, seconds)).await?;
+            sweep(&mut table, Load::new(kind, sessions, capacity, seconds), compares).await?;
         }
     }
     for (kind, rate) in MODEST_LOADS {
         let row = format!("{}, {rate}/s, beside a neighbour", kind.name());
-        if text.split('|').any(|it| row.contains(it)) {
+        if compares && text.split('|').any(|it| row.contains(it)) {
             beside_neighbours(&mut table, &row, Load::new(kind, SESSIONS[0], rate, MODEST_SECONDS))
                 .await?;
         }
@@ -101,8 +103,8 @@ async fn capacity(kind: Kind) -> Result<f64> {
     }
 }
 
-/// Fills a row. `full` has the rate that Redis can serve. Mutexes take turns with the last version and rslock.
-async fn sweep(table: &mut Table, full: Load) -> Result<()> {
+/// Fills a row. `full` has the rate that Redis can serve. Mutexes take turns with rslock, and with the last version if it `compares`.
+async fn sweep(table: &mut Table, full: Load, compares: bool) -> Result<()> {
     let name = |who| row(full.kind, full.sessions, who);
     let (ours, mut best) = (name(TREE), 0.0_f64);
     for (column, factor) in LOADS {
@@ -127,10 +129,12 @@ async fn sweep(table: &mut Table, full: Load) -> Result<()> {
         }
         best = best.max(served);
         if full.kind == Kind::Mutex {
-            let before = run(Build::LastRelease, load).await?.steady_rate();
             let peer = run(Build::Tree, Load { kind: Kind::Rslock, ..load }).await?.steady_rate();
-            table.add([SERVED, &name(LAST_RELEASE), column], before);
             table.add([SERVED, &name(Kind::Rslock.name()), column], peer);
+        }
+        if full.kind == Kind::Mutex && compares {
+            let before = run(Build::LastRelease, load).await?.steady_rate();
+            table.add([SERVED, &name(LAST_RELEASE), column], before);
             if calm_rate.is_some() && full.sessions == SESSIONS[0] {
                 measure_gain(table, [GAIN, &ours, column], load).await?;
             }
