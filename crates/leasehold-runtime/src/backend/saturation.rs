@@ -4,8 +4,8 @@
 //! too busy to read. Giving way would cure none of these. So the worker asks the server for the [`DelayCause`] (`worker/load.rs`).
 //!
 //! That takes two slow round trips, and not every server can tell. Until the cause is known, only a delay that grows counts: the
-//! first of a *streak* of slow replies sets a *level*, which excused ones raise. Others have to be well above it. That alone
-//! is not stable in a fleet, where the sessions with the highest levels crowd out the others, until those raise their levels too.
+//! first of a *streak* of slow replies sets a *level*, and later ones have to be well above it. That alone is not stable in a
+//! fleet, where the sessions with the highest levels crowd out the others, until those raise their levels too.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,7 +24,7 @@ const MAX_TIMELY_DELAY: Duration = Duration::from_millis(50);
 const MIN_SATURATED_DELAY: Duration = Duration::from_millis(400);
 
 /// A longer delay of unknown cause always shows a saturation, because calls are about to time out.
-pub(crate) const MAX_UNSATURATED_DELAY: Duration = Duration::from_millis(1400);
+pub(super) const MAX_UNSATURATED_DELAY: Duration = Duration::from_millis(1400);
 
 /// A saturation lasts until giving way has shortened the delay to this, or to the level.
 pub(super) const MAX_RELIEVED_DELAY: Duration = Duration::from_millis(200);
@@ -37,6 +37,9 @@ const SLOW_REPLIES_PER_QUESTION: u64 = 8;
 
 /// How long a cause counts, a level after its streak, and a saturation without further replies.
 const MEMORY: Duration = Duration::from_secs(10);
+
+/// After this long with only timely replies, another cause has ended. Its excuse would leave the next overload unprotected.
+const CALM_TIME: Duration = Duration::from_secs(2);
 
 /// If the cause is unknown and giving way has not helped within this time, the longest delay becomes the level.
 const RELIEF_TIMEOUT: Duration = Duration::from_secs(3);
@@ -55,8 +58,6 @@ pub(crate) enum DelayCause {
     Busy,
     /// The server had time to spare, or spent it on something else. No delay shows a saturation then.
     Other,
-    /// It looks like a load, but another application's scripts have had a part in it lately. The level decides.
-    Unknown,
 }
 
 /// How a reply compares with what its server can do.
@@ -191,6 +192,10 @@ impl SaturationDetector {
         let delay = self.delay(took);
         let is_in_streak = || self.level_expires.get() == Moment::NEVER;
         if delay <= MAX_TIMELY_DELAY && !is_in_streak() {
+            let is_calm = || answered.plus(MEMORY - CALM_TIME) >= self.level_expires.get();
+            if self.excused_until.get() != Moment::FIRST && is_calm() {
+                self.excused_until.set(Moment::FIRST);
+            }
             return;
         }
         if delay > MAX_UNEXPLAINED_DELAY
@@ -207,8 +212,6 @@ impl SaturationDetector {
             self.level.set(delay);
             self.level_expires.set(Moment::NEVER);
             self.stands_from.set(answered.plus(MIN_STANDING_TIME));
-        } else if is_ahead(&self.excused_until) {
-            self.level.set(self.level.get().max(delay));
         }
         let begins = delay > self.threshold() && !is_ahead(&self.excused_until);
         let new = begins.then_some(Saturation { began: answered, longest: delay });
@@ -316,13 +319,15 @@ mod tests {
     }
 
     #[test]
-    fn excused_delay_stays_the_level() {
+    fn calm_ends_an_excuse() {
         loom::model(|| {
-            let detector = SaturationDetector::new();
-            detector.explain(DelayCause::Other, crate::clock::now());
-            paces(&detector, &[1, 100, 500]);
-            detector.explain(DelayCause::Unknown, crate::clock::now());
-            assert_eq!(paces(&detector, &[550, 900, 1200]), [Steady, Late, Saturated]);
+            for (timely_replies, expected) in [(30, Excused), (50, Steady)] {
+                let detector = SaturationDetector::new();
+                paces(&detector, &[1, 500]);
+                detector.explain(DelayCause::Other, crate::clock::now());
+                let found = paces(&detector, &[vec![50; timely_replies], vec![500]].concat());
+                assert_eq!(found.last(), Some(&expected));
+            }
         });
     }
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 use leasehold_lua::Reply;
 
 use super::info::{Info, read_time};
-use super::saturation::{MAX_UNEXPLAINED_DELAY, MAX_UNSATURATED_DELAY};
+use super::saturation::{DelayCause, MAX_UNEXPLAINED_DELAY, MAX_UNSATURATED_DELAY};
 
 /// The least time between the beginnings of two reads.
 pub(crate) const SPACING: Duration = Duration::from_millis(250);
@@ -29,19 +29,12 @@ const MORE_SIGNS: [&str; 5] = ["hmget", "hexists", "hdel", "pttl", "pexpireat"];
 /// With more scripts for each call of one list, most of them belong to another application.
 const MAX_SCRIPTS_PER_SIGN: u64 = 4;
 
-/// How many times as long as the signs the scripts may take, up to the [`MAX_UNSATURATED_DELAY`] and above it. Those of locks, latches
-/// and small jobs take 5 to 17 times as long. Pushes of large jobs exceed both, but they don't give way to acquires anyway.
-const MAX_SCRIPT_TIME_FACTORS: [u64; 2] = [25, 100];
+/// How many times as long as the signs the scripts may take. Those of locks, latches and small jobs take 5 to 17 times as long.
+/// Pushes of large jobs exceed it, but giving way would not relieve a server of those.
+const MAX_SCRIPT_TIME_FACTOR: u64 = 25;
 
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Finding {
-    /// The scripts of leasehold fill the server's time, and have delayed the read.
-    Load,
-    /// They fill its time, but the read was quick.
-    Busy,
-    NoLoad,
-    ForeignScripts,
-}
+/// The same if a quota blurs the measurement, or calls are about to time out.
+const MAX_CAUTIOUS_FACTOR: u64 = 100;
 
 /// What one read shows, or the difference between two.
 #[derive(Clone, Copy)]
@@ -79,7 +72,7 @@ impl Usage {
     }
 
     /// This read had the `delay`.
-    pub(crate) fn judge(self, before: Self, delay: Duration) -> Option<Finding> {
+    pub(crate) fn judge(self, before: Self, delay: Duration) -> Option<DelayCause> {
         let usage = self.since(before).filter(|it| it.time >= delay / 3)?;
         let (interval, in_scripts) = (usage.time, Duration::from_micros(usage.script_us));
         let is_quick = delay <= MAX_UNEXPLAINED_DELAY;
@@ -88,12 +81,10 @@ impl Usage {
             in_scripts >= if is_quick { interval.max(SPACING) * 3 / 4 } else { interval / 2 };
         if !is_full && delay <= 2 * MAX_UNEXPLAINED_DELAY {
             None // A quota can stop the server for this long outside of any script.
-        } else if in_scripts < interval.min(delay) / 4 {
-            Some(Finding::NoLoad)
-        } else if usage.has_foreign_scripts(delay) {
-            Some(Finding::ForeignScripts)
+        } else if in_scripts < interval.min(delay) / 4 || usage.has_foreign_scripts(delay) {
+            Some(DelayCause::Other)
         } else {
-            is_full.then_some(if is_quick { Finding::Busy } else { Finding::Load })
+            is_full.then_some(if is_quick { DelayCause::Busy } else { DelayCause::Load })
         }
     }
 
@@ -111,9 +102,11 @@ impl Usage {
     }
 
     fn has_foreign_scripts(self, delay: Duration) -> bool {
-        // A quota may stop the server only twice between two reads, and then probably during no sign.
+        // A quota may stop the server only twice between two reads, and then probably during no sign. The CPU time leaves
+        // those stops out, but includes the work for connections.
         let running_us = self.cpu_us.map_or(self.script_us, |it| it.min(self.script_us));
-        let factor = MAX_SCRIPT_TIME_FACTORS[usize::from(delay > MAX_UNSATURATED_DELAY)];
+        let is_cautious = running_us < self.script_us / 4 * 3 || delay > MAX_UNSATURATED_DELAY;
+        let factor = if is_cautious { MAX_CAUTIOUS_FACTOR } else { MAX_SCRIPT_TIME_FACTOR };
         self.scripts / MAX_SCRIPTS_PER_SIGN > self.signs[0].min(self.signs[1])
             || running_us / factor > self.sign_us
     }
@@ -121,7 +114,7 @@ impl Usage {
 
 #[cfg(test)]
 mod tests {
-    use super::Finding::{Busy, ForeignScripts, Load, NoLoad};
+    use super::DelayCause::{Busy, Load, Other};
     use super::*;
 
     /// A read this long after one without any usage. A tenth of the scripts' time goes into signs.
@@ -139,7 +132,7 @@ mod tests {
         Usage::read(&Reply::List(time.into()), &Reply::Bytes(lines.into())).unwrap()
     }
 
-    fn finding(usage: Usage, delay_ms: u64) -> Option<Finding> {
+    fn finding(usage: Usage, delay_ms: u64) -> Option<DelayCause> {
         usage.judge(after(0, 0, 0), Duration::from_millis(delay_ms))
     }
 
@@ -150,7 +143,7 @@ mod tests {
             (500, 50, None),
             (600, 50, Some(Busy)),
             (250, 500, None),
-            (20, 500, Some(NoLoad)),
+            (20, 500, Some(Other)),
             (20, 150, None),
         ] {
             assert_eq!(finding(after(750, 1000, script_ms), delay), expected);
@@ -165,31 +158,25 @@ mod tests {
 
     #[test]
     fn many_scripts_without_signs_are_foreign() {
-        for (signs, expected) in [
-            ([2, 0], ForeignScripts),
-            ([1000, 240], ForeignScripts),
-            ([240, 1000], ForeignScripts),
-            ([260, 260], Load),
-        ] {
+        for (signs, expected) in
+            [([2, 0], Other), ([1000, 240], Other), ([240, 1000], Other), ([260, 260], Load)]
+        {
             assert_eq!(finding(Usage { signs, ..after(750, 1000, 600) }, 500), Some(expected));
         }
     }
 
     #[test]
     fn heavy_scripts_among_many_of_ours_are_foreign() {
-        for (sign_us, delay, expected) in [
-            (20_000, 500, ForeignScripts),
-            (30_000, 500, Load),
-            (20_000, 1500, Load),
-            (5_000, 1500, ForeignScripts),
-        ] {
+        for (sign_us, delay, expected) in
+            [(20_000, 500, Other), (30_000, 500, Load), (20_000, 1500, Load), (5_000, 1500, Other)]
+        {
             assert_eq!(finding(Usage { sign_us, ..after(750, 1000, 600) }, delay), Some(expected));
         }
     }
 
     #[test]
     fn stops_by_a_quota_make_no_script_foreign() {
-        let stopped = Usage { sign_us: 6_000, cpu_us: Some(75_000), ..after(750, 1000, 600) };
+        let stopped = Usage { sign_us: 2_500, cpu_us: Some(75_000), ..after(750, 1000, 600) };
         assert_eq!(finding(stopped, 500), Some(Load));
     }
 

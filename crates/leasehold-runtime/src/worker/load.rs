@@ -9,8 +9,8 @@ use futures_util::future::try_join;
 use tokio::time::sleep;
 
 use super::master::Master;
-use crate::backend::{DelayCause, Finding, MAX_UNSATURATED_DELAY, SPACING, ServerHealth, Usage};
-use crate::clock::{Moment, jittered, now, sleep_until};
+use crate::backend::{DelayCause, SPACING, ServerHealth, Usage};
+use crate::clock::{jittered, now, sleep_until};
 
 /// After this many reads without a finding, the worker pauses.
 const MAX_READS: usize = 5;
@@ -29,72 +29,55 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Redis 6.2 takes only one section. Later versions need long for `all`.
 const QUESTIONS: [&[&[u8]]; 2] = [&[b"INFO", b"commandstats", b"cpu"], &[b"INFO", b"all"]];
 
-/// Among many of leasehold's scripts, those of another application look like load. Giving way reveals them, and then they are
-/// remembered for this long. Meanwhile a load counts only above the [`MAX_UNSATURATED_DELAY`].
-const FOREIGN_SCRIPT_MEMORY: Duration = Duration::from_secs(60);
-
 /// Runs until it is aborted.
 pub(super) async fn watch(master: Master<'_>, health: &ServerHealth) {
-    let mut is_shared_until = Moment::FIRST;
     let [mut question, fallback] = QUESTIONS;
     loop {
         health.needs_cause().await;
-        let is_shared = !is_shared_until.passed();
-        let pause = match Box::pin(investigate(master, health, question, is_shared)).await {
-            Ok(Some(Finding::Load)) => {
-                is_shared_until = Moment::FIRST;
-                health.explain_delay(DelayCause::Load);
-                PAUSE
-            }
-            Ok(Some(found @ (Finding::ForeignScripts | Finding::NoLoad))) => {
-                if found == Finding::ForeignScripts {
-                    is_shared_until = now().plus(FOREIGN_SCRIPT_MEMORY);
-                }
-                health.explain_delay(DelayCause::Other);
-                PAUSE_AFTER_OTHER_CAUSE
-            }
-            Ok(Some(Finding::Busy) | None) => PAUSE,
-            Err(Hidden) if question != fallback => {
+        let pause = match Box::pin(investigate(master, health, question)).await {
+            Some(pause) => pause,
+            None if question == fallback => PAUSE_IF_HIDDEN,
+            None => {
                 question = fallback;
                 Duration::ZERO
             }
-            Err(Hidden) => PAUSE_IF_HIDDEN,
         };
         sleep(jittered(pause)).await;
     }
 }
 
-/// The server doesn't tell.
-struct Hidden;
-
+/// Reports the cause to `health`, and returns how long to pause. `None` if the server doesn't tell.
 async fn investigate(
     master: Master<'_>,
     health: &ServerHealth,
     question: &'static [&'static [u8]],
-    is_shared: bool,
-) -> Result<Option<Finding>, Hidden> {
+) -> Option<Duration> {
     let Master { core, server, .. } = master;
     let ask = |words| core.background.command_within(server, words, TIMEOUT);
     let mut earlier: Option<Usage> = None;
+    // A quota can mislead one reading, and a fleet that stops giving way collapses. So it takes two to end a known load.
+    let mut needs_second = health.is_loaded();
     for _ in 0..MAX_READS {
         let sent = now();
-        let usage = match try_join(ask(&[b"TIME"]), ask(question)).await {
-            Err(failure) if failure.is_transient() => return Ok(None),
-            replies => replies.ok().and_then(|(time, info)| Usage::read(&time, &info)),
+        let (time, info) = match try_join(ask(&[b"TIME"]), ask(question)).await {
+            Err(failure) if failure.is_transient() => break,
+            replies => replies.ok()?,
         };
-        let usage = usage.ok_or(Hidden)?;
+        let usage = Usage::read(&time, &info)?;
         let delay = health.note_question(sent);
         match earlier.replace(usage).and_then(|before| usage.judge(before, delay)) {
-            Some(Finding::Load | Finding::Busy) if is_shared && delay <= MAX_UNSATURATED_DELAY => {
-                health.explain_delay(DelayCause::Unknown);
-                return Ok(None);
+            Some(DelayCause::Other) if needs_second => needs_second = false,
+            Some(cause) => {
+                health.explain_delay(cause);
+                match cause {
+                    DelayCause::Load => break,
+                    DelayCause::Other => return Some(PAUSE_AFTER_OTHER_CAUSE),
+                    DelayCause::Busy => {} // The next read may show a load.
+                }
             }
-            // The next read may show a load.
-            Some(Finding::Busy) => health.explain_delay(DelayCause::Busy),
-            found @ Some(_) => return Ok(found),
             None => {}
         }
         sleep_until(sent.plus(SPACING)).await;
     }
-    Ok(None)
+    Some(PAUSE)
 }

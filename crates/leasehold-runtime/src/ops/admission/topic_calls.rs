@@ -244,8 +244,7 @@ async fn send_queued(
     let outcome =
         send_while(core, Caller::User, &call, until, || !reply_to.is_closed(), || ()).await;
     let latency = now().since(sent);
-    let found = health(core, &call).pace(latency);
-    let pace = match (work, found) {
+    let pace = match (work, health(core, &call).pace(latency)) {
         // Like a release, it ends waits, so it never gives way.
         (Work::Begun, Pace::Late | Pace::Saturated) => Pace::Steady,
         (Work::New, _) if polls_wait(core, &call) => Pace::Saturated,
@@ -255,7 +254,6 @@ async fn send_queued(
         permit,
         latency,
         pace,
-        shows_load: matches!(found, Pace::Late | Pace::Saturated),
         ..LatencySample::default()
     });
     drop(reply_to.send(outcome));

@@ -45,7 +45,7 @@ fn neighbour_that_fills_the_server_throttles_no_latches() {
     });
 }
 
-/// The delays are no longer excused, but the sessions still remember the neighbour.
+/// A cause counts for ten seconds, unless the replies become timely.
 #[test]
 fn overload_soon_after_a_neighbour_still_gives_way() {
     simulated(&[Kind::Mutex], async |rig| {
@@ -54,7 +54,7 @@ fn overload_soon_after_a_neighbour_still_gives_way() {
         rig.simulation().1.set_cost(MS / 8);
         offer_locks(&clients, &tally, 100, 8).await;
         drop(neighbour);
-        offer_locks(&clients, &tally, 100, 12).await;
+        offer_locks(&clients, &tally, 100, 4).await;
         rig.simulation().1.set_cost(COST);
         keeps_serving_after(rig, &clients, &tally, 10).await;
     });

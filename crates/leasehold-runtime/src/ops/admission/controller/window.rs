@@ -43,7 +43,7 @@ pub(super) const STALL_TIMEOUT: Duration = Duration::from_millis(125);
 const MAX_GROWTH: usize = MAX_DIRECT_CALLS / MIN_WINDOW - 1;
 
 /// Beside another application's scripts, a call waits for one to two turns of the server, whatever the window. So up to this
-/// latency, a late reply that shows no load still lets an elastic window grow, by a quarter in each round trip.
+/// latency, a late reply with such an excuse still lets an elastic window grow, by a quarter in each round trip.
 const MAX_HARMLESS_LATENCY: Duration = Duration::from_secs(1);
 
 pub(crate) struct Window {
@@ -178,9 +178,9 @@ impl Window {
         } else if sample.pace == Pace::Steady && self.is_narrow() {
             // It doubles in each round trip, however distant the server seems.
             self.size += 1;
-        } else if matches!(sample.pace, Pace::Excused | Pace::Steady)
+        } else if sample.pace == Pace::Excused
             && self.is_elastic
-            && !(is_timely || sample.shows_load)
+            && !is_timely
             && sample.latency <= MAX_HARMLESS_LATENCY
         {
             self.grow_after(4);
