@@ -100,6 +100,7 @@ pub(super) struct OpenConnection {
 /// How long a server has been silent: since its last reply, or since the first call after that.
 struct Silence {
     since: Moment,
+    last_reply: Moment,
     awaits_reply: bool,
     /// The time of the latest call or reply. The reply to a cancelled call goes unnoticed.
     last_used: Moment,
@@ -306,6 +307,11 @@ impl OpenConnection {
         *self.silence.lock() = Silence::after_reply(at);
     }
 
+    /// When the connection gave its latest reply, or was opened.
+    pub(super) fn last_reply(&self) -> Moment {
+        self.silence.lock().last_reply
+    }
+
     /// Resolves if a connection that was idle still has not replied after a fraction of the call's remaining `time`.
     pub(super) async fn until_stale(&self, time: Duration, server: &ServerHealth) {
         sleep_in_steps(self.silence_timeout(server).max(time / CALL_TIMEOUT_DIVISOR)).await;
@@ -327,6 +333,6 @@ impl OpenConnection {
 
 impl Silence {
     fn after_reply(at: Moment) -> Self {
-        Self { since: at, awaits_reply: false, last_used: at, was_idle: false }
+        Self { since: at, last_reply: at, awaits_reply: false, last_used: at, was_idle: false }
     }
 }

@@ -39,6 +39,9 @@ use crate::sync::Mutex;
 /// A call that is redirected more often than this is going in circles.
 const MAX_REDIRECTS: usize = 4;
 
+/// No backlog keeps one attempt waiting for more response timeouts. A lease counts from when its call was sent (I2).
+const MAX_RESPONSE_TIMEOUTS: u32 = 4;
+
 /// The servers of a session, with connections of its own to each. Clones share them.
 #[derive(Clone)]
 pub(crate) struct Router {
@@ -84,10 +87,10 @@ impl Router {
         Box::pin(async move {
             let until = at.plus(within.min(self.timeouts.response));
             if !self.topology.shards.may_hold_back(at) {
-                return self.call_until(&call, at, until).await;
+                return self.call_until(&call, at, until, until).await;
             }
             Box::pin(self.hold_back(&call, until)).await?;
-            Box::pin(self.call_until(&call, now(), until)).await
+            Box::pin(self.call_until(&call, now(), until, until)).await
         })
     }
 
@@ -113,14 +116,16 @@ impl Router {
     }
 
     /// Like [`call`](Self::call), but without boxing or cloning, for the hot path. `at` is the current time. In a grace, the
-    /// call fails instead of waiting.
+    /// call fails instead of waiting. Behind a backlog on its connection, it may wait until `latest`.
     pub(crate) async fn call_until(
         &self,
         call: &Arc<Call>,
         mut at: Moment,
         until: Moment,
+        latest: Moment,
     ) -> Result<Reply, Failure> {
         let end = until.min(at.plus(self.timeouts.response));
+        let latest = latest.min(at.plus(self.timeouts.response * MAX_RESPONSE_TIMEOUTS));
         let key = key_of(call);
         if !self.topology.opening.is_open() {
             Box::pin(self.until_open(key, at, end)).await?;
@@ -138,7 +143,7 @@ impl Router {
         loop {
             let adapted = self.for_new_master(call, &server, at);
             let call = adapted.as_ref().unwrap_or(call);
-            let failure = match self.node(&server)?.call(call, at..end, asking).await {
+            let failure = match self.node(&server)?.call(call, at..end, latest, asking).await {
                 Ok(reply) => return Ok(reply),
                 Err(failure) if self.cannot_follow(&failure) => {
                     return Err(failure.not_followed());
@@ -194,7 +199,7 @@ impl Router {
         let call = &Arc::new(call.clone());
         let within = self.timeouts.response;
         let send = |node: Arc<Node>| async move {
-            node.call(call, now()..now().plus(within), false).await
+            node.call(call, now()..now().plus(within), Moment::FIRST, false).await
         };
         Box::pin(self.at(server, send)).await.map_err(|failure| {
             if self.cannot_follow(&failure) { failure.not_followed() } else { failure }
@@ -209,8 +214,9 @@ impl Router {
     ) -> Result<Reply, Failure> {
         let call = &Arc::new(call.clone());
         let within = self.timeouts.response;
-        let send =
-            |node: Arc<Node>| async move { node.call(call, now()..now().plus(within), true).await };
+        let send = |node: Arc<Node>| async move {
+            node.call(call, now()..now().plus(within), Moment::FIRST, true).await
+        };
         self.at(server, send).await
     }
 

@@ -31,6 +31,8 @@ pub(crate) enum Caller {
     /// A user's `try_acquire`. If an attempt times out, a resend gets one more response timeout to find out whether the
     /// lock was acquired. Nothing is sent to a master that is known to be down.
     Trying,
+    /// A user's call for a latch. It has no deadline of its own, so it may wait behind a backlog for longer than it would retry.
+    Topic,
     /// The session's background thread, which may have tens of thousands of calls at a time. Each needs a permit, so
     /// that renewals don't queue behind all of them.
     Worker,
@@ -194,7 +196,7 @@ async fn send_once(
     is_wanted: impl Fn() -> bool,
 ) -> (Sent, Result<Reply, Failure>) {
     let (router, _permit) = match caller {
-        Caller::User | Caller::Trying => (&core.commands, None),
+        Caller::User | Caller::Trying | Caller::Topic => (&core.commands, None),
         Caller::Worker => (&core.background, Box::pin(core.permits.for_call(key_of(call))).await),
     };
     // An acquisition that ends before the session opens gets no cancellation, so its call must not be sent later.
@@ -216,7 +218,8 @@ async fn send_once(
         }
         sent = Sent::now(core);
     }
-    (sent, router.call_until(call, sent.at, until).await)
+    let latest = if caller == Caller::Topic { Moment::NEVER } else { until };
+    (sent, router.call_until(call, sent.at, until, latest).await)
 }
 
 /// Fails outside a tokio runtime, where redis-rs would panic.

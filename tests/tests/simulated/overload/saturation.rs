@@ -1,6 +1,7 @@
 //! New work gives way to a saturated server, and to no other.
 
 mod latches;
+mod late_replies;
 mod other_causes;
 
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};

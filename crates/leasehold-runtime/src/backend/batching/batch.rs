@@ -88,8 +88,14 @@ impl Batch {
         Self { commands, members, callers: calls.into_iter().map(|it| Some(it.caller)).collect() }
     }
 
-    pub(super) fn commands(&self) -> &[Call] {
-        &self.commands
+    /// Returns the commands, and a future that resolves when all callers have given up.
+    pub(super) fn commands(&mut self) -> (&[Call], impl Future<Output = ()>) {
+        let abandoned = async {
+            for caller in self.callers.iter_mut().flatten() {
+                caller.closed().await;
+            }
+        };
+        (&self.commands, abandoned)
     }
 
     /// Sends each caller its part of `replies`. A missing reply counts as a timeout. If the server has refused a group

@@ -66,7 +66,7 @@ pub(crate) async fn send_for_topic(core: &Arc<Core>, call: Arc<Call>, work: Work
     let tasks = &core.admission.topic_calls.0;
     let gives_way = work == Work::New && polls_wait(core, &call);
     if has_room && !gives_way && !tasks.lock().contains_key(&connection) {
-        return send(core, Caller::User, &call, now().plus(core.settings.timeouts.response)).await;
+        return send(core, Caller::Topic, &call, now().plus(core.settings.timeouts.response)).await;
     }
     drop(direct);
     let (reply_to, reply) = oneshot::channel();
@@ -242,7 +242,7 @@ async fn send_queued(
     let sent = now();
     let until = sent.plus(core.settings.timeouts.response);
     let outcome =
-        send_while(core, Caller::User, &call, until, || !reply_to.is_closed(), || ()).await;
+        send_while(core, Caller::Topic, &call, until, || !reply_to.is_closed(), || ()).await;
     let latency = now().since(sent);
     let pace = match (work, health(core, &call).pace(latency)) {
         // Like a release, it ends waits, so it never gives way.
