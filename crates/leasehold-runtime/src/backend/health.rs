@@ -233,6 +233,11 @@ impl ServerHealth {
         self.saturation.is_busy()
     }
 
+    /// How many batched calls a connection may have in flight (`restart.rs`).
+    pub(crate) fn restart_window(&self) -> usize {
+        if self.restart.is_open() { usize::MAX } else { self.restart.room(0) }
+    }
+
     /// Whether that load has made a batch time out, and few replies have been quick since.
     pub(crate) fn is_overwhelmed(&self) -> bool {
         self.restart.is_narrow() && self.is_loaded()

@@ -24,7 +24,7 @@ pub(super) enum End {
 }
 
 /// Ends an acquisition, retrying until the server replies or the acquisition has expired there. The wait for a permit
-/// counts towards that time, so an outage keeps no cleanup in memory for longer.
+/// counts towards that time, so an outage keeps no cleanup in memory for much longer.
 pub(super) async fn end(core: Arc<Core>, plan: Arc<Plan>, calls: Calls, cleanup: Cleanup) -> End {
     if !core.topology.opening.is_open() {
         core.acquisitions.forget(plan.uuid()); // Its calls were never sent.
@@ -33,8 +33,12 @@ pub(super) async fn end(core: Arc<Core>, plan: Arc<Plan>, calls: Calls, cleanup:
     let until = expiry(&core, &plan, cleanup);
     let verdict =
         match timeout(until.left(), core.permits.for_cleanup(plan.spec.key(), cleanup)).await {
-            // Boxed, because tens of thousands of cleanups may wait for permits.
-            Ok(_permit) => Box::pin(send_with_retries(&core, &plan, calls, cleanup, until)).await,
+            Ok(_permit) => {
+                // A call that timed out at once would pass its permit on while it is still at the server.
+                let until = until.max(now().plus(core.settings.timeouts.response));
+                // Boxed, because tens of thousands of cleanups may wait for permits.
+                Box::pin(send_with_retries(&core, &plan, calls, cleanup, until)).await
+            }
             Err(_) => None,
         };
     match verdict {

@@ -260,7 +260,7 @@ fn fleet_that_opens_under_overload_keeps_serving() {
         for _ in 0..16 {
             clients.push(rig.lazy_client(|it| it).await);
         }
-        keeps_serving_after(rig, &clients, &Arc::default(), 40).await;
+        keeps_serving_after(rig, &clients, &Arc::default(), 25).await;
     });
 }
 
@@ -291,7 +291,7 @@ fn fleet_recovers_from_a_burst_that_times_out() {
         for client in clients.iter().cycle().take(2_000) {
             request_lock(client, &mut random, &tally);
         }
-        keeps_serving_after(rig, &clients, &tally, 50).await;
+        keeps_serving_after(rig, &clients, &tally, 35).await;
     });
 }
 

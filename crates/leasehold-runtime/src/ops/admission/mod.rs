@@ -32,7 +32,7 @@ use tokio::{runtime, task};
 use self::call::AcquireCall;
 pub(crate) use self::cause::share_cause;
 use self::controller::{
-    MAX_DIRECT_CALLS, MAX_QUEUEING_DELAY, OVERDUE_WINDOW, SATURATED_WINDOW, Setback, Shares,
+    Bounds, MAX_DIRECT_CALLS, MAX_QUEUEING_DELAY, OVERDUE_WINDOW, SATURATED_WINDOW, Setback, Shares,
 };
 use self::dispatcher::Dispatcher;
 use self::report::Episode;
@@ -44,7 +44,7 @@ use super::ask::{Asked, ask};
 use super::ask_all::{AskedAll, ask_all};
 use super::retry::Caller;
 use super::wait::Wait;
-use crate::backend::{Address, Pace};
+use crate::backend::{Address, Pace, ServerHealth};
 use crate::clock::{Moment, now};
 use crate::error::AcquireError;
 use crate::handle::{Core, SessionHandle};
@@ -172,7 +172,7 @@ impl<'a> DirectCall<'a> {
         let others = call.0.fetch_add(1, Ordering::Relaxed);
         let is_alone = || others == 0 && core.admission.running.load(Ordering::Relaxed) == 0;
         core.admission.slow_start.asked(is_alone);
-        let limit = || match next_pace(core, key) {
+        let limit = || match next_pace(core, &core.topology.health(&core.topology.master_of(key))) {
             Pace::Timely | Pace::Excused | Pace::Steady => MAX_DIRECT_CALLS,
             Pace::Late => OVERDUE_WINDOW,
             Pace::Saturated => SATURATED_WINDOW,
@@ -181,10 +181,14 @@ impl<'a> DirectCall<'a> {
     }
 }
 
-/// Judges the reply that callers are waiting for from the master of `key`.
-fn next_pace(core: &Core, key: &[u8]) -> Pace {
-    let health = core.topology.health(&core.topology.master_of(key));
-    health.pace_after(health.silence().max(core.admission.slow_start.silence(&health)))
+/// Judges the reply that callers are waiting for from a master.
+fn next_pace(core: &Core, server: &ServerHealth) -> Pace {
+    server.pace_after(server.silence().max(core.admission.slow_start.silence(server)))
+}
+
+fn bounds(core: &Core, server: &ServerHealth) -> Bounds {
+    let overdue_direct = in_use_if_slow(core, next_pace(core, server));
+    Bounds { overdue_direct, restart_window: server.restart_window() }
 }
 
 /// The calls on the fast path, if at this pace a window has to close its unused part.

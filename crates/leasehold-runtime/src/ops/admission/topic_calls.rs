@@ -261,7 +261,11 @@ async fn send_queued(
 }
 
 fn next_pace(core: &Core, call: &Call) -> Pace {
-    if polls_wait(core, call) { Pace::Saturated } else { super::next_pace(core, key_of(call)) }
+    if polls_wait(core, call) {
+        Pace::Saturated
+    } else {
+        super::next_pace(core, &health(core, call))
+    }
 }
 
 /// Whether the polls of new latches would queue without a bound. They use the worker's connection, so the callers' stays quick.

@@ -10,11 +10,11 @@ use tokio::sync::oneshot;
 use tokio::task;
 use tokio::time::timeout;
 
+use super::bounds;
 use super::call::AcquireCall;
 use super::controller::{Id, Shares};
 use super::dispatcher::{Departure, Dispatcher, QueuedAcquire};
 use super::report::Throttled;
-use super::{in_use_if_slow, next_pace};
 use crate::clock::{now, sleep_until};
 use crate::error::{AcquireError, BackendError, BackendErrorKind};
 use crate::handle::{Core, SessionHandle};
@@ -118,9 +118,10 @@ impl<'a> PendingAnswer<'a> {
             reply_to,
             throttled,
         };
-        let in_use = in_use_if_slow(&session.core, next_pace(&session.core, spec.key()));
+        let bounds = bounds(&session.core, &health(&session.core, spec));
         let id = dispatcher.update_and_send(|table| {
-            if let Some(direct) = in_use {
+            table.controller.set_bounds(bounds);
+            if let Some(direct) = bounds.overdue_direct {
                 table.controller.close_unused(direct);
             }
             let is_open = session.core.topology.opening.is_open();

@@ -1,5 +1,7 @@
 //! A backlog that outlasts the response timeout causes no further work.
 
+use std::sync::Arc;
+
 use futures_util::future::{join, join_all};
 use leasehold_latch::{Latch, LatchError};
 use leasehold_runtime::LockOptions;
@@ -7,7 +9,7 @@ use leasehold_tests::scenarios::{Kind, simulated};
 use leasehold_tests::units::{MS, SECOND};
 use tokio::time::{Instant, sleep};
 
-use super::fleet;
+use super::{fleet, offer_locks};
 
 /// The server needs two response timeouts for them.
 #[test]
@@ -59,6 +61,23 @@ fn counts_give_up_one_response_timeout_after_the_last_reply() {
         assert!(matches!(counts.last(), Some(Err(LatchError::Unknown { .. }))));
         assert!((2500 * MS..3600 * MS).contains(&began.elapsed()), "{:?}", began.elapsed());
         sleep(10 * SECOND).await;
+        rig.lose_data().await;
+    });
+}
+
+/// Each acquire that a session hands to its connection has to be cancelled when its caller gives up.
+#[test]
+fn long_stall_leaves_few_acquires_to_cancel() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let (clients, server) = (fleet(rig, 1).await, rig.simulation().1);
+        server.set_cost(MS / 8);
+        let before = server.calls();
+        server.freeze(25 * SECOND);
+        offer_locks(&clients, &Arc::default(), 2_000, 18).await;
+        sleep(10 * SECOND).await;
+        clients[0].is_idle().await;
+        let calls = server.calls() - before;
+        assert!(calls < 500, "{calls}");
         rig.lose_data().await;
     });
 }

@@ -78,8 +78,8 @@ use self::throttle::Timer;
 use self::turns::{Turn, Turns};
 use self::window::MAX_WINDOW;
 pub(crate) use self::window::{
-    LatencySample, MAX_DIRECT_CALLS, MAX_QUEUEING_DELAY, OVERDUE_WINDOW, Permit, SATURATED_WINDOW,
-    Window,
+    Bounds, LatencySample, MAX_DIRECT_CALLS, MAX_QUEUEING_DELAY, OVERDUE_WINDOW, Permit,
+    SATURATED_WINDOW, Window,
 };
 use crate::backend::Pace;
 use crate::clock::Moment;
@@ -220,6 +220,10 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
     /// See [`Window::close_unused`].
     pub(crate) fn close_unused(&mut self, direct: usize) {
         self.window.close_unused(direct);
+    }
+
+    pub(crate) fn set_bounds(&mut self, bounds: Bounds) {
+        self.window.bounds = bounds;
     }
 
     /// A call has had no answer in time. A shared place shows that by being wasted, so it does not count here.

@@ -49,6 +49,7 @@ const MAX_HARMLESS_LATENCY: Duration = Duration::from_secs(1);
 pub(crate) struct Window {
     size: usize,
     in_flight: usize,
+    pub(super) bounds: Bounds,
     /// The lowest latency since the latest call that was sent with at most [`MIN_WINDOW`] in flight.
     baseline: Duration,
     /// The window was not fully open after the latest reply. A stall does not set this: the connection may just be
@@ -58,6 +59,16 @@ pub(crate) struct Window {
     slow_replies: usize,
     /// The calls go in no batches, so a distant server may get more than [`MAX_WINDOW`].
     is_elastic: bool,
+}
+
+/// What leaves less room than a window's size, for as long as it lasts. The window still allows some calls, whose ends update this.
+#[derive(Clone, Copy)]
+pub(crate) struct Bounds {
+    /// The calls on the fast path, while a reply is overdue. The window takes over their room only as they end.
+    pub(crate) overdue_direct: Option<usize>,
+    /// After a timeout, the connection sends only this many calls at a time (`backend/restart.rs`). More would give up in its
+    /// queue, which costs a cancellation each. Leaving a local queue costs nothing.
+    pub(crate) restart_window: usize,
 }
 
 /// One call's share of the window.
@@ -99,6 +110,7 @@ impl Default for Window {
         Self {
             size: MAX_WINDOW,
             in_flight: 0,
+            bounds: Bounds { overdue_direct: None, restart_window: usize::MAX },
             baseline: Duration::MAX,
             is_congested: false,
             slow_replies: 0,
@@ -116,7 +128,9 @@ impl Window {
 
     /// How many more calls may be sent.
     pub(crate) fn room(&self) -> usize {
-        self.size.saturating_sub(self.in_flight)
+        let Bounds { overdue_direct, restart_window } = self.bounds;
+        let unused = self.size.saturating_sub(overdue_direct.unwrap_or(0)).max(OVERDUE_WINDOW);
+        self.size.min(unused).min(restart_window).saturating_sub(self.in_flight)
     }
 
     pub(super) fn is_congested(&self) -> bool {

@@ -18,8 +18,11 @@ use super::{Dispatcher, ReplyTo};
 use crate::backend::Pace;
 use crate::clock::{Moment, now, sleep_until};
 use crate::handle::SessionHandle;
+use crate::ops::admission::bounds;
 use crate::ops::admission::call::{AcquireCall, copy_refusal};
-use crate::ops::admission::controller::{Id, LatencySample, MAX_QUEUEING_DELAY, Permit, Verdict};
+use crate::ops::admission::controller::{
+    Bounds, Id, LatencySample, MAX_QUEUEING_DELAY, Permit, Verdict,
+};
 use crate::ops::admission::report::report_throttling;
 use crate::ops::ask::Entered;
 use crate::ops::ask_all::AskedAll;
@@ -126,7 +129,7 @@ impl Dispatch {
             shows_load: pace != Pace::Timely && server.is_busy(),
             shows_standing_queue: server.has_standing_queue(),
         };
-        self.answered(asked.as_ref(), verdict, sample);
+        self.answered(asked.as_ref(), verdict, sample, bounds(core, &server));
         asked
     }
 
@@ -167,8 +170,15 @@ impl Dispatch {
         Wait { until: Moment::NEVER, ..self.wait }
     }
 
-    fn answered(&self, asked: Option<&AskedAll>, verdict: Verdict, sample: LatencySample) {
+    fn answered(
+        &self,
+        asked: Option<&AskedAll>,
+        verdict: Verdict,
+        sample: LatencySample,
+        bounds: Bounds,
+    ) {
         let mut table = self.dispatcher.table.lock();
+        table.controller.set_bounds(bounds);
         let is_open = self.session.core.topology.opening.is_open();
         let mut refused = Vec::new();
         for waiter in table.controller.answered(&self.id, verdict, sample, is_open) {
