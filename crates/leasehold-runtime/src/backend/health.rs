@@ -218,6 +218,11 @@ impl ServerHealth {
         self.saturation.has_standing_queue()
     }
 
+    /// Whether another cause than the load explains some of its delays.
+    pub(crate) fn has_excuse(&self) -> bool {
+        !self.saturation.excuse().is_zero()
+    }
+
     /// Whether the server is saturated, or was a short while ago.
     pub(crate) fn is_strained(&self) -> bool {
         self.saturation.is_strained()

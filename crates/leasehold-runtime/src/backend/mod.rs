@@ -74,7 +74,7 @@ pub(crate) use info::{Eviction, Info, REPLICATION, check_same_history, read_time
 pub(crate) use moved_slots::MovedSlots;
 pub use node_list::{NodeList, OpenSlot};
 pub(crate) use router::{Router, key_of, twice};
-pub(crate) use saturation::{DelayCause, Pace};
+pub(crate) use saturation::{DelayCause, MAX_HARMLESS_DELAY, Pace};
 pub(crate) use script::Step;
 pub(crate) use shards::Shards;
 pub(crate) use slots::{CLUSTER_SLOTS, claims_slot, has_unnamed_node};

@@ -6,6 +6,9 @@
 //! That takes two slow round trips, and not every server can tell. Until the cause is known, only a delay that grows counts: the
 //! first of a *streak* of slow replies sets a *level*, and later ones have to be well above it. That alone is not stable in a
 //! fleet, where the sessions with the highest levels crowd out the others, until those raise their levels too.
+//!
+//! Another cause *excuses* the delays that were seen until it was found, and no longer ones. A load that comes on top doesn't end
+//! that excuse: giving way could not remove the other cause's part of the delay.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -41,6 +44,9 @@ const MEMORY: Duration = Duration::from_secs(10);
 /// After this long with only timely replies, another cause has ended. Its excuse would leave the next overload unprotected.
 const CALM_TIME: Duration = Duration::from_secs(2);
 
+/// An excuse covers no longer delay at a loaded server, whose backlog could otherwise grow until calls time out.
+pub(crate) const MAX_HARMLESS_DELAY: Duration = Duration::from_secs(1);
+
 /// If the cause is unknown and giving way has not helped within this time, the longest delay becomes the level.
 const RELIEF_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -56,7 +62,7 @@ pub(crate) enum DelayCause {
     /// Such scripts fill its time, but it answers another connection quickly. A busy runtime beside another application's
     /// scripts looks the same, so only calls that would be refused anyway back off.
     Busy,
-    /// The server had time to spare, or spent it on something else. No delay shows a saturation then.
+    /// The server had time to spare, or spent it on something else. That excuses the recent delays.
     Other,
 }
 
@@ -65,7 +71,7 @@ pub(crate) enum DelayCause {
 pub(crate) enum Pace {
     #[default]
     Timely,
-    /// Slow, but known not to be so for the load.
+    /// Slow, but not more so than another cause explains.
     Excused,
     /// Slow, but at the level of its streak.
     Steady,
@@ -83,10 +89,14 @@ pub(super) struct SaturationDetector {
     level_expires: AtomicMoment,
     /// When the streak becomes a standing queue. [`Moment::NEVER`] outside of one.
     stands_from: AtomicMoment,
-    /// Until when each [`DelayCause`] counts. `excused_until` and the others are never in the future together.
+    /// Until when each [`DelayCause`] counts.
     loaded_until: AtomicMoment,
     busy_until: AtomicMoment,
     excused_until: AtomicMoment,
+    /// The delay that another cause explains.
+    excuse: AtomicDuration,
+    /// The longest recent delay since the latest finding.
+    unexplained: AtomicDuration,
     /// In the future while there is a `saturation`.
     saturated_until: AtomicMoment,
     saturation: Mutex<Option<Saturation>>,
@@ -111,6 +121,8 @@ impl SaturationDetector {
             loaded_until: AtomicMoment::new(Moment::FIRST),
             busy_until: AtomicMoment::new(Moment::FIRST),
             excused_until: AtomicMoment::new(Moment::FIRST),
+            excuse: AtomicDuration::new(Duration::ZERO),
+            unexplained: AtomicDuration::new(Duration::ZERO),
             saturated_until: AtomicMoment::new(Moment::FIRST),
             saturation: Mutex::default(),
             slow_replies: AtomicU64::new(0),
@@ -123,7 +135,7 @@ impl SaturationDetector {
         let delay = self.delay(latency);
         if delay <= MAX_TIMELY_DELAY {
             Pace::Timely
-        } else if is_ahead(&self.excused_until) {
+        } else if self.is_excused(delay) {
             Pace::Excused
         } else if is_ahead(&self.saturated_until) || delay > self.threshold() {
             Pace::Saturated
@@ -177,11 +189,14 @@ impl SaturationDetector {
             self.loaded_until.set(until(DelayCause::Load));
         }
         self.busy_until.set(until(DelayCause::Busy));
-        self.excused_until.set(until(DelayCause::Other));
         if cause == DelayCause::Other {
+            // The longest delays may be rarer than findings.
+            self.excuse.set(self.unexplained.get().max(self.excuse() * 7 / 8));
+            self.excused_until.set(at.plus(MEMORY));
             *saturation = None;
             self.saturated_until.set(Moment::FIRST);
         }
+        self.unexplained.set(Duration::ZERO);
     }
 
     pub(super) fn record(&self, sent: Moment, answered: Moment) {
@@ -205,6 +220,8 @@ impl SaturationDetector {
             self.needs_cause.notify_one();
         }
         let mut saturation = self.saturation.lock();
+        let is_recent = answered < self.level_expires.get();
+        self.unexplained.set(if is_recent { self.unexplained.get().max(delay) } else { delay });
         if delay <= MAX_TIMELY_DELAY {
             self.level_expires.set(answered.plus(MEMORY));
             self.stands_from.set(Moment::NEVER);
@@ -213,7 +230,7 @@ impl SaturationDetector {
             self.level_expires.set(Moment::NEVER);
             self.stands_from.set(answered.plus(MIN_STANDING_TIME));
         }
-        let begins = delay > self.threshold() && !is_ahead(&self.excused_until);
+        let begins = delay > self.threshold() && !self.is_excused(delay);
         let new = begins.then_some(Saturation { began: answered, longest: delay });
         *saturation = saturation.or(new).and_then(|it| self.prolong(it, delay, sent..answered));
         self.saturated_until.set(saturation.map_or(Moment::FIRST, |_| answered.plus(MEMORY)));
@@ -228,7 +245,7 @@ impl SaturationDetector {
     ) -> Option<Saturation> {
         let Saturation { began, longest } = saturation;
         let at_level = (self.level() * 5 / 4).min(MAX_UNSATURATED_DELAY);
-        if delay <= MAX_RELIEVED_DELAY.max(at_level) {
+        if delay <= MAX_RELIEVED_DELAY.max(at_level) || self.is_excused(delay) {
             return None;
         }
         let longest = longest.max(delay);
@@ -249,10 +266,25 @@ impl SaturationDetector {
         latency.saturating_sub(self.shortest.get() * 3 / 2)
     }
 
+    /// The excuse that counts now, or zero.
+    pub(super) fn excuse(&self) -> Duration {
+        if is_ahead(&self.excused_until) { self.excuse.get() } else { Duration::ZERO }
+    }
+
+    fn is_excused(&self, delay: Duration) -> bool {
+        delay <= self.excuse() * 5 / 4 && (delay <= MAX_HARMLESS_DELAY || !self.is_loaded())
+    }
+
     /// The level that counts now, or zero.
     fn level(&self) -> Duration {
-        let counts = !self.is_loaded() && is_ahead(&self.level_expires);
-        if counts { self.level.get() } else { Duration::ZERO }
+        if self.is_loaded() {
+            return Duration::ZERO;
+        }
+        self.excuse().max(if is_ahead(&self.level_expires) {
+            self.level.get()
+        } else {
+            Duration::ZERO
+        })
     }
 
     /// A call takes two round trips if it has to send its script's source.
@@ -313,8 +345,39 @@ mod tests {
             let found = paces(&detector, &[&[1, 100, 1][..], &[600; 10]].concat());
             assert_eq!(found, [&[Timely, Late, Timely][..], &[Saturated; 10]].concat());
             detector.explain(DelayCause::Other, crate::clock::now());
-            assert_eq!(paces(&detector, &[1, 100, 1900]), [Timely, Excused, Excused]);
+            assert_eq!(paces(&detector, &[1, 100, 700]), [Timely, Excused, Excused]);
             assert!(!detector.is_strained());
+        });
+    }
+
+    /// A detector that has seen this delay, and then found another cause for it.
+    fn with_excuse(delay_ms: u64) -> SaturationDetector {
+        let detector = SaturationDetector::new();
+        paces(&detector, &[1, 100, delay_ms]);
+        detector.explain(DelayCause::Other, crate::clock::now());
+        detector
+    }
+
+    #[test]
+    fn excuse_covers_only_the_delays_before_it() {
+        loom::model(|| {
+            let detector = with_excuse(400);
+            assert_eq!(paces(&detector, &[480, 700, 1000]), [Excused, Late, Saturated]);
+            detector.explain(DelayCause::Other, crate::clock::now());
+            assert_eq!(paces(&detector, &[1200]), [Excused]);
+            assert_eq!(paces(&with_excuse(1900), &[1900]), [Excused]);
+        });
+    }
+
+    #[test]
+    fn load_leaves_an_excuse_for_harmless_delays() {
+        loom::model(|| {
+            for (excuse, longer) in [(400, 600), (1900, 1100)] {
+                let detector = with_excuse(excuse);
+                detector.explain(DelayCause::Load, crate::clock::now());
+                assert_eq!(paces(&detector, &[450, longer, 450]), [Excused, Saturated, Excused]);
+                assert_eq!(detector.next_pace(Duration::ZERO), Timely);
+            }
         });
     }
 

@@ -16,3 +16,4 @@ pub(crate) use self::channel::{SessionHandle, Stop, StopKind, Task};
 pub(crate) use self::core::{Core, Leftovers};
 pub(crate) use self::settings::Settings;
 pub(crate) use distinct::DistinctCheck;
+pub(crate) use permits::SATURATED_TOPIC_CALLS;

@@ -4,8 +4,12 @@ use std::sync::Arc;
 
 use tokio::runtime;
 
-use crate::backend::{Address, Pace, Topology};
-use crate::state::{CallLimits, CallPermit, Cleanup};
+use crate::backend::{Address, Pace, ServerHealth, Topology};
+use crate::state::{CallLimits, CallPermit, Cleanup, MAX_CALLS_PER_SERVER};
+
+/// How many polls of topics a session has in flight at a saturated server, and as many calls of latches that are already armed.
+/// These never give way, but more would add up over a fleet, until one turn of the server outlasts the response timeout.
+pub(crate) const SATURATED_TOPIC_CALLS: usize = 16;
 
 /// Jobs keep their permits while their runtime is blocked. So each runtime has its own limits, like its own connections.
 type JobLimits = CallLimits<(Address, Option<runtime::Id>)>;
@@ -49,8 +53,20 @@ impl CallPermits {
     ///
     /// An overwhelmed server gets four at a time. More would use up their timeouts in the connection's queue, and be sent too late.
     pub(crate) async fn for_call(&self, key: &[u8]) -> CallPermit {
+        self.take_calls(key, |_| 1).await
+    }
+
+    /// The same for the poll of a topic.
+    pub(crate) async fn for_poll(&self, key: &[u8]) -> CallPermit {
+        let if_saturated = (MAX_CALLS_PER_SERVER / SATURATED_TOPIC_CALLS) as u32;
+        self.take_calls(key, |it| if it.next_pace() == Pace::Saturated { if_saturated } else { 1 })
+            .await
+    }
+
+    async fn take_calls(&self, key: &[u8], count: impl FnOnce(&ServerHealth) -> u32) -> CallPermit {
         let master = self.topology.master_of(key);
-        let count = if self.topology.health(&master).is_overwhelmed() { 64 } else { 1 };
+        let server = self.topology.health(&master);
+        let count = if server.is_overwhelmed() { 64 } else { count(&server) };
         self.calls.take_many(master, count).await
     }
 

@@ -10,7 +10,7 @@ use crate::backend::Address;
 use crate::pruning_map::PruningMap;
 
 /// The number of permits per server. A renewal may have to wait behind this many calls.
-const MAX_CALLS_PER_SERVER: usize = 256;
+pub(crate) const MAX_CALLS_PER_SERVER: usize = 256;
 
 /// One semaphore per server, or per key `K` that includes the server.
 #[derive(Default)]

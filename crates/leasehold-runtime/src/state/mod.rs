@@ -18,7 +18,7 @@ pub(crate) use acquisitions::{
     Acquisitions, Cleanup, FinishedWaiter, Grantee, Outcome, QueuePlace,
 };
 pub(crate) use breakers::{CircuitBreaker, CircuitBreakers, HEALTH_CHECK_TIMEOUT, ProbeResult};
-pub(crate) use call_limits::{CallLimits, CallPermit};
+pub(crate) use call_limits::{CallLimits, CallPermit, MAX_CALLS_PER_SERVER};
 pub(crate) use facts::{Facts, FactsSource, FactsTable};
 pub(crate) use hold_state::{Evidence, HoldState};
 pub(crate) use inboxes::{Expectation, InboxTable};

@@ -35,7 +35,7 @@ pub(super) async fn look(grants: Grants, key: Arc<[u8]>, run: Run) {
     let call = topic.look(listener(core, &due.registration), terms);
     core.counters.looks.fetch_add(1, Ordering::Relaxed);
     let began = now();
-    let _permit = core.permits.for_call(&key).await;
+    let _permit = core.permits.for_poll(&key).await;
     let sent = now();
     let reply = core.background.call(&call, core.settings.timeouts.response).await;
     let unused = match reply.and_then(|reply| topic.read(&reply).map_err(Failure::unreadable)) {

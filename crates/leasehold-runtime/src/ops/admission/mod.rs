@@ -1,6 +1,6 @@
 //! Admission control: keeps a flood of acquires from overloading Redis and delaying releases.
 //!
-//! On the fast path, an acquire sends its own call. If too many calls are in flight, the session is not open yet, or
+//! On the `fast_path`, an acquire sends its own call. If too many calls are in flight, the session is not open yet, or
 //! the lock is throttled already, the acquire joins a *local queue* in this process instead. Its caller waits in
 //! `waiting`, while the connection's `dispatcher` sends the `call` and passes the answer back. `report` informs
 //! operators, `cause` completes the errors of timeouts, and `controller` has the algorithm.
@@ -19,6 +19,7 @@ mod call;
 mod cause;
 mod controller;
 mod dispatcher;
+mod fast_path;
 mod report;
 mod slow_start;
 mod topic_calls;
@@ -31,10 +32,9 @@ use tokio::{runtime, task};
 
 use self::call::AcquireCall;
 pub(crate) use self::cause::share_cause;
-use self::controller::{
-    Bounds, MAX_DIRECT_CALLS, MAX_QUEUEING_DELAY, OVERDUE_WINDOW, SATURATED_WINDOW, Setback, Shares,
-};
+use self::controller::{MAX_QUEUEING_DELAY, Setback, Shares};
 use self::dispatcher::Dispatcher;
+use self::fast_path::{DirectCall, FastPath};
 use self::report::Episode;
 use self::slow_start::SlowStart;
 use self::topic_calls::TopicCalls;
@@ -44,7 +44,7 @@ use super::ask::{Asked, ask};
 use super::ask_all::{AskedAll, ask_all};
 use super::retry::Caller;
 use super::wait::Wait;
-use crate::backend::{Address, Pace, ServerHealth};
+use crate::backend::Address;
 use crate::clock::{Moment, now};
 use crate::error::AcquireError;
 use crate::handle::{Core, SessionHandle};
@@ -60,9 +60,7 @@ type ConnectionKey = (runtime::Id, Option<Address>);
 /// The admission control of a session.
 #[derive(Default)]
 pub(crate) struct Admission {
-    /// The calls in flight on the fast path. They count against no congestion window, because an acquire that is no
-    /// longer polled would occupy the window indefinitely.
-    direct_calls: AtomicUsize,
+    fast_path: FastPath,
     /// How many dispatchers have a task. Usually none has, and then there is no local queue to look for.
     running: Arc<AtomicUsize>,
     dispatchers: PruningMap<ConnectionKey, Dispatcher>,
@@ -162,46 +160,6 @@ fn route<'a>(core: &'a Core, spec: &Spec, wait: Wait) -> Route<'a> {
     Route::Direct(direct)
 }
 
-/// Counts a call on the fast path until it is dropped.
-struct DirectCall<'a>(&'a AtomicUsize);
-
-impl<'a> DirectCall<'a> {
-    /// Also returns whether the fast path has room for this call to the master of `key`.
-    fn begin(core: &'a Core, key: &[u8]) -> (Self, bool) {
-        let call = Self(&core.admission.direct_calls);
-        let others = call.0.fetch_add(1, Ordering::Relaxed);
-        let is_alone = || others == 0 && core.admission.running.load(Ordering::Relaxed) == 0;
-        core.admission.slow_start.asked(is_alone);
-        let limit = || match next_pace(core, &core.topology.health(&core.topology.master_of(key))) {
-            Pace::Timely | Pace::Excused | Pace::Steady => MAX_DIRECT_CALLS,
-            Pace::Late => OVERDUE_WINDOW,
-            Pace::Saturated => SATURATED_WINDOW,
-        };
-        (call, others < SATURATED_WINDOW || others < limit())
-    }
-}
-
-/// Judges the reply that callers are waiting for from a master.
-fn next_pace(core: &Core, server: &ServerHealth) -> Pace {
-    server.pace_after(server.silence().max(core.admission.slow_start.silence(server)))
-}
-
-fn bounds(core: &Core, server: &ServerHealth) -> Bounds {
-    let overdue_direct = in_use_if_slow(core, next_pace(core, server));
-    Bounds { overdue_direct, restart_window: server.restart_window() }
-}
-
-/// The calls on the fast path, if at this pace a window has to close its unused part.
-fn in_use_if_slow(core: &Core, pace: Pace) -> Option<usize> {
-    (pace != Pace::Timely).then(|| core.admission.direct_calls.load(Ordering::Relaxed))
-}
-
-impl Drop for DirectCall<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
 /// The dispatcher for the connection from this runtime to the master of a lock; `None` outside a runtime.
 fn dispatcher(core: &Core, spec: &Spec) -> Option<Arc<Dispatcher>> {
     let runtime = runtime::Handle::try_current().ok().filter(|_| has_admission_control())?.id();
@@ -264,7 +222,7 @@ impl<'a> Attempt<'a> {
         let has_timed_out =
             until.passed() && at_redis > half.max(MAX_QUEUEING_DELAY) && lateness(until) < half;
         // A lone caller that tries in a loop waits for each reply, so it cannot overload Redis.
-        let is_lone_try = !queues && self.core.admission.direct_calls.load(Ordering::Relaxed) == 1;
+        let is_lone_try = !queues && self.core.admission.fast_path.in_flight() == 1;
         match (shares, self.queued_at) {
             (Shares::Nothing, _) | (Shares::Refusals(_), Some(_)) => None,
             (_, None) if is_lone_try => None,

@@ -18,11 +18,11 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
 
 use super::controller::{LatencySample, Permit, Window};
-use super::{DirectCall, in_use_if_slow};
+use super::fast_path::{self, DirectCall, in_use_if_slow};
 use crate::backend::{Address, Pace, ServerHealth, key_of};
 use crate::clock::{Moment, now};
 use crate::error::{BackendError, BackendErrorKind};
-use crate::handle::Core;
+use crate::handle::{Core, SATURATED_TOPIC_CALLS};
 use crate::ops::{Answer, Caller, NoAnswer, send, send_while};
 use crate::sync::Mutex;
 use crate::tokio_quirks::{spawn_for_others, vacate_lifo_slot};
@@ -123,6 +123,7 @@ impl SendTask {
             while let Ok(call) = self.arrivals.try_recv() {
                 self.add(call);
             }
+            self.set_bounds(&server);
             while let Some((call, permit)) = self.next_call() {
                 in_flight.push(send_queued(&core, call, permit).left_future());
             }
@@ -162,6 +163,13 @@ impl SendTask {
             self.new.window.close_unused(direct);
         }
         self.lane(call.work).queue.push_back(call);
+    }
+
+    fn set_bounds(&mut self, server: &ServerHealth) {
+        let pace = fast_path::next_pace(&self.core, server);
+        self.new.window.bounds.overdue_direct = in_use_if_slow(&self.core, pace);
+        self.begun.window.bounds.max_in_flight =
+            if pace == Pace::Saturated { SATURATED_TOPIC_CALLS } else { usize::MAX };
     }
 
     fn next_call(&mut self) -> Option<(QueuedCall, Permit)> {
@@ -254,6 +262,7 @@ async fn send_queued(
         permit,
         latency,
         pace,
+        shows_load: pace != Pace::Timely && health(core, &call).is_busy(),
         ..LatencySample::default()
     });
     drop(reply_to.send(outcome));
@@ -264,7 +273,7 @@ fn next_pace(core: &Core, call: &Call) -> Pace {
     if polls_wait(core, call) {
         Pace::Saturated
     } else {
-        super::next_pace(core, &health(core, call))
+        fast_path::next_pace(core, &health(core, call))
     }
 }
 

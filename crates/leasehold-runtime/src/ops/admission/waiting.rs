@@ -10,10 +10,10 @@ use tokio::sync::oneshot;
 use tokio::task;
 use tokio::time::timeout;
 
-use super::bounds;
 use super::call::AcquireCall;
 use super::controller::{Id, Shares};
 use super::dispatcher::{Departure, Dispatcher, QueuedAcquire};
+use super::fast_path::bounds;
 use super::report::Throttled;
 use crate::clock::{now, sleep_until};
 use crate::error::{AcquireError, BackendError, BackendErrorKind};

@@ -45,18 +45,45 @@ fn neighbour_that_fills_the_server_throttles_no_latches() {
     });
 }
 
-/// A cause counts for ten seconds, unless the replies become timely.
+/// Without a gap, the neighbour's excuse still covers a delay of over a second, so some calls time out.
 #[test]
-fn overload_soon_after_a_neighbour_still_gives_way() {
+fn overload_right_after_a_neighbour_still_gives_way() {
+    for (gap, recovery) in [(0, 15), (4, 10)] {
+        simulated(&[Kind::Mutex], async move |rig| {
+            let (clients, tally) = (fleet(rig, 16).await, Arc::default());
+            let neighbour = fill_server(rig);
+            rig.simulation().1.set_cost(MS / 8);
+            offer_locks(&clients, &tally, 100, 8).await;
+            drop(neighbour);
+            offer_locks(&clients, &tally, 100, gap).await;
+            rig.simulation().1.set_cost(COST);
+            keeps_serving_after(rig, &clients, &tally, recovery).await;
+        });
+    }
+}
+
+/// A burst takes one round trip, as it would without the excuse. The first requests of a lasting rise wait for the window to grow.
+#[test]
+fn excused_server_gets_bursts_and_rising_loads() {
     simulated(&[Kind::Mutex], async |rig| {
-        let (clients, tally) = (fleet(rig, 16).await, Arc::default());
-        let neighbour = fill_server(rig);
-        rig.simulation().1.set_cost(MS / 8);
-        offer_locks(&clients, &tally, 100, 8).await;
-        drop(neighbour);
-        offer_locks(&clients, &tally, 100, 4).await;
-        rig.simulation().1.set_cost(COST);
-        keeps_serving_after(rig, &clients, &tally, 10).await;
+        let (clients, tally) = (fleet(rig, 1).await, Arc::default());
+        rig.simulation().1.set_cost(Duration::ZERO);
+        rig.simulation().0.set_round_trip(500 * MS);
+        for (count, span, limit) in [(1000, 0, 600), (2000, 20_000, 1100), (10_000, 20_000, 2500)] {
+            offer_locks(&clients, &tally, 5, 10).await;
+            let request = async |number: u32| {
+                sleep(span * MS * number / count).await;
+                let lock = clients[0].lock_with(&format!("more/{number}"), LockOptions::default());
+                let began = Instant::now();
+                let _hold = lock.acquire().await;
+                began.elapsed()
+            };
+            let waits: FuturesUnordered<_> = (0..count).map(request).collect();
+            let longest = waits.collect::<Vec<_>>().await.into_iter().max();
+            assert!(longest < Some(limit * MS), "{count}: {longest:?}");
+        }
+        rig.simulation().0.set_round_trip(MS);
+        clients[0].is_idle().await;
     });
 }
 

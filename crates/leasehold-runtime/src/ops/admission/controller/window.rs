@@ -12,7 +12,7 @@
 
 use std::time::Duration;
 
-use crate::backend::Pace;
+use crate::backend::{MAX_HARMLESS_DELAY, Pace};
 
 /// How many acquires of a session may be on the fast path at a time.
 pub(crate) const MAX_DIRECT_CALLS: usize = 128;
@@ -42,14 +42,10 @@ pub(super) const STALL_TIMEOUT: Duration = Duration::from_millis(125);
 /// How much a timely reply may add to the window. That restores the fast path's number of calls in one round trip.
 const MAX_GROWTH: usize = MAX_DIRECT_CALLS / MIN_WINDOW - 1;
 
-/// Beside another application's scripts, a call waits for one to two turns of the server, whatever the window. So up to this
-/// latency, a late reply with such an excuse still lets an elastic window grow, by a quarter in each round trip.
-const MAX_HARMLESS_LATENCY: Duration = Duration::from_secs(1);
-
 pub(crate) struct Window {
     size: usize,
     in_flight: usize,
-    pub(super) bounds: Bounds,
+    pub(crate) bounds: Bounds,
     /// The lowest latency since the latest call that was sent with at most [`MIN_WINDOW`] in flight.
     baseline: Duration,
     /// The window was not fully open after the latest reply. A stall does not set this: the connection may just be
@@ -66,9 +62,8 @@ pub(crate) struct Window {
 pub(crate) struct Bounds {
     /// The calls on the fast path, while a reply is overdue. The window takes over their room only as they end.
     pub(crate) overdue_direct: Option<usize>,
-    /// After a timeout, the connection sends only this many calls at a time (`backend/restart.rs`). More would give up in its
-    /// queue, which costs a cancellation each. Leaving a local queue costs nothing.
-    pub(crate) restart_window: usize,
+    /// Further calls would only wait in the connection's queue or at the server, where giving up costs more.
+    pub(crate) max_in_flight: usize,
 }
 
 /// One call's share of the window.
@@ -110,7 +105,7 @@ impl Default for Window {
         Self {
             size: MAX_WINDOW,
             in_flight: 0,
-            bounds: Bounds { overdue_direct: None, restart_window: usize::MAX },
+            bounds: Bounds { overdue_direct: None, max_in_flight: usize::MAX },
             baseline: Duration::MAX,
             is_congested: false,
             slow_replies: 0,
@@ -128,9 +123,9 @@ impl Window {
 
     /// How many more calls may be sent.
     pub(crate) fn room(&self) -> usize {
-        let Bounds { overdue_direct, restart_window } = self.bounds;
+        let Bounds { overdue_direct, max_in_flight } = self.bounds;
         let unused = self.size.saturating_sub(overdue_direct.unwrap_or(0)).max(OVERDUE_WINDOW);
-        self.size.min(unused).min(restart_window).saturating_sub(self.in_flight)
+        self.size.min(unused).min(max_in_flight).saturating_sub(self.in_flight)
     }
 
     pub(super) fn is_congested(&self) -> bool {
@@ -186,7 +181,7 @@ impl Window {
         } else if sample.cancels_wait {
             // New waiters would only queue behind dead ones.
             self.size = shrunk_to(MIN_WINDOW / 2);
-        } else if sample.pace == Pace::Excused && self.is_narrow() {
+        } else if sample.pace == Pace::Excused && self.is_narrow() && !sample.shows_load {
             // Giving way was a mistake, and doubling would take seconds at a distant server.
             self.size = MAX_DIRECT_CALLS;
         } else if sample.pace == Pace::Steady && self.is_narrow() {
@@ -195,10 +190,11 @@ impl Window {
         } else if sample.pace == Pace::Excused
             && self.is_elastic
             && !is_timely
-            && sample.latency <= MAX_HARMLESS_LATENCY
+            && sample.latency <= MAX_HARMLESS_DELAY
         {
+            // Beside another application's scripts, a call waits for one to two turns of the server, whatever the window.
             self.grow_after(4);
-        } else if sample.pace == Pace::Late
+        } else if (sample.pace == Pace::Late || sample.pace == Pace::Excused && self.is_narrow())
             && (self.is_narrow() || sample.shows_standing_queue && is_timely)
         {
             // One more call in each round trip. Doubling would overshoot before a saturation shows, and the baseline may

@@ -18,11 +18,11 @@ use super::{Dispatcher, ReplyTo};
 use crate::backend::Pace;
 use crate::clock::{Moment, now, sleep_until};
 use crate::handle::SessionHandle;
-use crate::ops::admission::bounds;
 use crate::ops::admission::call::{AcquireCall, copy_refusal};
 use crate::ops::admission::controller::{
     Bounds, Id, LatencySample, MAX_QUEUEING_DELAY, Permit, Verdict,
 };
+use crate::ops::admission::fast_path::bounds;
 use crate::ops::admission::report::report_throttling;
 use crate::ops::ask::Entered;
 use crate::ops::ask_all::AskedAll;
