@@ -66,7 +66,7 @@ pub async fn measure(selection: Selection<'_>) -> Result<Table> {
     let compares = selection != Selection::Published;
     let seconds = std::env::var("BENCH_SATURATION_SECONDS").map_or(Ok(60), |it| it.parse())?;
     let mut table = Table::new(format!(
-        "{}. Redis gets {} % of a core.",
+        "{}. Redis gets {} % of a core, or all of it beside a neighbour.",
         server::busy_machine()?,
         quota::PERCENT
     ));
