@@ -6,12 +6,14 @@ mod losses;
 use std::time::Duration;
 
 use leasehold_mutex::{AcquireError, Event, LockOptions, Mutex};
+use leasehold_rwlock::RwLock;
 use leasehold_simulation::{Replicated, Server};
 use leasehold_tests::scenarios::waiting::{queue_has, waiter};
 use leasehold_tests::scenarios::{Client, Kind, Lock, Rig, simulated};
 use leasehold_tests::units::{GRACE, HOUR, MINUTE, MS, SECOND};
 use tokio::time::{Instant, sleep};
 
+use crate::client::spawn;
 use crate::maintenance::{lock, open, play};
 
 fn crash(rig: &Rig, down: Duration) -> &Server {
@@ -179,5 +181,27 @@ fn session_reclaims_thousands_of_holds() {
         group.primary().clear();
         sleep(12 * SECOND).await;
         assert_eq!(guards.iter().filter(|guard| guard.is_held()).count(), 10_000);
+    });
+}
+
+/// One release can't grant the lock to so many readers (I18), so the session still has calls to make for it.
+#[test]
+fn released_hold_is_not_reclaimed() {
+    simulated(&[Kind::Write], async |rig| {
+        let (writer, readers) = (rig.client().await, rig.client().await);
+        let [own, shared] =
+            [&writer, &readers].map(|it| RwLock::new(it.session(), "page").unwrap());
+        let guard = writer.run(own.write().acquire()).await.unwrap();
+        for _ in 0..500 {
+            spawn(&readers, shared.read().acquire());
+        }
+        sleep(SECOND).await;
+        let id = guard.trace().to_string();
+        writer.run(guard.release()).await.unwrap();
+        let server = crash(rig, SECOND);
+        server.start_recording();
+        sleep(MINUTE).await;
+        let traffic = String::from_utf8_lossy(&server.take_recording()).into_owned();
+        assert!(traffic.contains("lh1:rwlock:{page}") && !traffic.contains(&id));
     });
 }

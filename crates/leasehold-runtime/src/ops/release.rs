@@ -43,10 +43,9 @@ pub(crate) async fn cancel(mut hold: Hold) {
     let call = Arc::new(plan.cancel(calls, core.terms()));
     let until = now().plus(core.settings.timeouts.response);
     if let Ok(answer) = send(core, Caller::User, &call, until).await
-        && ReleaseReply::decode(&answer.reply).is_ok_and(|reply| !reply.again())
+        && let Ok(reply) = ReleaseReply::decode(&answer.reply)
     {
-        releasing.cleanup = None;
-        core.acquisitions.finish(plan.uuid());
+        releasing.answered(&reply);
     }
 }
 
@@ -103,10 +102,7 @@ impl Releasing {
         };
         let reply = ReleaseReply::decode(&answer.reply)
             .map_err(|error| ReleaseError::Unknown { name: name(), source: error.into() })?;
-        if !reply.again() {
-            self.cleanup = None;
-            core.acquisitions.finish(plan.uuid());
-        }
+        self.answered(&reply);
         match Released::of(&plan, &reply, answer.doubtful) {
             Released::Done => Ok(()),
             Released::Lost(reason) => {
@@ -114,6 +110,16 @@ impl Releasing {
                 Err(self.state.loss(reason).into())
             }
             Released::Unknown => Err(self.unknown(BackendError::timed_out())),
+        }
+    }
+
+    fn answered(&mut self, reply: &ReleaseReply) {
+        let (acquisitions, uuid) = (&self.session.core.acquisitions, self.state.plan.uuid());
+        if reply.again() {
+            acquisitions.released(uuid);
+        } else {
+            self.cleanup = None;
+            acquisitions.finish(uuid);
         }
     }
 

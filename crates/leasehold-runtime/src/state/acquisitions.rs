@@ -409,6 +409,13 @@ impl Acquisitions {
         Some((before, calls))
     }
 
+    /// Redis has ended the acquisition, but wants another call for its waiters. No new master may get the hold back (I9).
+    pub(crate) fn released(&self, uuid: Uuid) {
+        if let Some(tracked) = self.table.lock().tracked.get_mut(&uuid) {
+            tracked.ending = None;
+        }
+    }
+
     /// Removes an acquisition for which the session has nothing more to do.
     pub(crate) fn forget(&self, uuid: Uuid) {
         self.remove(&mut self.table.lock(), uuid);

@@ -118,6 +118,7 @@ async fn send_with_retries(
         if !reply.again() || until.passed() {
             break;
         }
+        core.acquisitions.released(plan.uuid());
     }
     verdict
 }
