@@ -8,7 +8,7 @@ use std::sync::Arc;
 use leasehold_lua::reply::ReleaseReply;
 use tokio::time::timeout;
 
-use crate::clock::{Moment, now};
+use crate::clock::{Moment, now, sleep_until};
 use crate::event::Event;
 use crate::handle::Core;
 use crate::ops::{Caller, Released, send};
@@ -24,23 +24,20 @@ pub(super) enum End {
 }
 
 /// Ends an acquisition, retrying until the server replies or the acquisition has expired there. The wait for a permit
-/// counts towards that time, so an outage keeps no cleanup in memory for much longer.
+/// counts towards that time, so an outage keeps no cleanup in memory for longer.
 pub(super) async fn end(core: Arc<Core>, plan: Arc<Plan>, calls: Calls, cleanup: Cleanup) -> End {
     if !core.topology.opening.is_open() {
         core.acquisitions.forget(plan.uuid()); // Its calls were never sent.
         return End::Certain;
     }
     let until = expiry(&core, &plan, cleanup);
-    let verdict =
-        match timeout(until.left(), core.permits.for_cleanup(plan.spec.key(), cleanup)).await {
-            Ok(_permit) => {
-                // A call that timed out at once would pass its permit on while it is still at the server.
-                let until = until.max(now().plus(core.settings.timeouts.response));
-                // Boxed, because tens of thousands of cleanups may wait for permits.
-                Box::pin(send_with_retries(&core, &plan, calls, cleanup, until)).await
-            }
-            Err(_) => None,
-        };
+    let permit = timeout(until.left(), core.permits.for_cleanup(plan.spec.key(), cleanup)).await;
+    let reply_due = now().plus(core.settings.timeouts.response);
+    let verdict = match permit {
+        // Boxed, because tens of thousands of cleanups may wait for permits.
+        Ok(_) => Box::pin(send_with_retries(&core, &plan, calls, cleanup, until)).await,
+        Err(_) => None,
+    };
     match verdict {
         Some(_) => core.acquisitions.finish(plan.uuid()),
         None => core.acquisitions.forget(plan.uuid()),
@@ -58,6 +55,10 @@ pub(super) async fn end(core: Arc<Core>, plan: Arc<Plan>, calls: Calls, cleanup:
                 core.events.emit_for(plan.acquisition.trace, &Event::ReleaseUnknown { name })
             }
         }
+    }
+    if verdict.is_none() && until.passed() && permit.is_ok() {
+        // Its call may still be at the server. Otherwise cleanups that are about to expire would pass the permit on at once.
+        sleep_until(reply_due).await;
     }
     if verdict.is_some() || until.passed() { End::Certain } else { End::GivenUp }
 }
