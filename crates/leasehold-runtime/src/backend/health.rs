@@ -277,7 +277,14 @@ impl ServerHealth {
     /// Records the reply to a check, which had waited for a permit from `began` until it was `sent`.
     pub(crate) fn note_check(&self, began: Moment, sent: Moment) {
         let at = now();
-        let pace = self.pace(at.since(began));
+        // Checks also wait for permits if distance or another cause makes each of them slow. That wait shows no load.
+        let is_explained = match self.pace(at.since(sent)) {
+            Pace::Timely => !self.is_near(),
+            Pace::Excused => true,
+            Pace::Steady | Pace::Late | Pace::Saturated => false,
+        };
+        let pace =
+            self.pace(at.since(if is_explained && !self.is_loaded() { sent } else { began }));
         if self.is_loaded() && pace != Pace::Timely {
             self.backlog.lock().record_slow(at);
         } else {

@@ -45,6 +45,29 @@ fn neighbour_that_fills_the_server_throttles_no_latches() {
     });
 }
 
+/// The session can have only 256 polls in flight, so they queue inside the process.
+#[test]
+fn distant_server_refuses_no_latches() {
+    for has_moved in [false, true] {
+        simulated(&[Kind::Mutex], async move |rig| {
+            let network = rig.simulation().0;
+            network.set_round_trip(if has_moved { MS } else { 500 * MS });
+            let (clients, tally) = (fleet(rig, 1).await, Arc::new(Tally::default()));
+            rig.simulation().1.set_cost(Duration::ZERO);
+            network.set_round_trip(500 * MS);
+            offer_latches(&clients, &tally, 20, 5).await;
+            let served = offer_latches(&clients, &tally, 600, 12).await;
+            network.set_round_trip(MS);
+            let rest = offer_latches(&clients, &tally, 1, 5).await;
+            let total: u32 = served.iter().chain(&rest).sum();
+            assert!(total >= 600 * 12, "{served:?} {rest:?}");
+            assert_eq!(*tally.errors.lock().unwrap(), [""; 0]);
+            sleep(5 * SECOND).await;
+            rig.lose_data().await;
+        });
+    }
+}
+
 /// Without a gap, the neighbour's excuse still covers a delay of over a second, so some calls time out.
 #[test]
 fn overload_right_after_a_neighbour_still_gives_way() {
