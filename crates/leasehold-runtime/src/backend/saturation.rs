@@ -280,11 +280,8 @@ impl SaturationDetector {
         if self.is_loaded() {
             return Duration::ZERO;
         }
-        self.excuse().max(if is_ahead(&self.level_expires) {
-            self.level.get()
-        } else {
-            Duration::ZERO
-        })
+        let counts = is_ahead(&self.level_expires);
+        self.excuse().max(if counts { self.level.get() } else { Duration::ZERO })
     }
 
     /// A call takes two round trips if it has to send its script's source.

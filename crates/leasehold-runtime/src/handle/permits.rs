@@ -58,7 +58,7 @@ impl CallPermits {
 
     /// The same for the poll of a topic.
     pub(crate) async fn for_poll(&self, key: &[u8]) -> CallPermit {
-        let if_saturated = (MAX_CALLS_PER_SERVER / SATURATED_TOPIC_CALLS) as u32;
+        let if_saturated = u32::try_from(MAX_CALLS_PER_SERVER / SATURATED_TOPIC_CALLS).unwrap_or(1);
         self.take_calls(key, |it| if it.next_pace() == Pace::Saturated { if_saturated } else { 1 })
             .await
     }

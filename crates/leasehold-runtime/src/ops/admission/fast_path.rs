@@ -87,10 +87,9 @@ impl Drop for DirectCall<'_> {
 /// An excuse covers no surge of calls. It would hide their overload until a fleet has sent seconds of work.
 pub(super) fn next_pace(core: &Core, server: &ServerHealth) -> Pace {
     let admission = &core.admission;
-    match server.pace_after(server.silence().max(admission.slow_start.silence(server))) {
-        Pace::Timely if server.has_excuse() && admission.fast_path.surges() => Pace::Late,
-        pace => pace,
-    }
+    let pace = server.pace_after(server.silence().max(admission.slow_start.silence(server)));
+    let is_surge = pace == Pace::Timely && server.has_excuse() && admission.fast_path.surges();
+    if is_surge { Pace::Late } else { pace }
 }
 
 /// The calls on the fast path, if at this pace a window has to close its unused part.
