@@ -184,7 +184,8 @@ fn session_reclaims_thousands_of_holds() {
     });
 }
 
-/// One release can't grant the lock to so many readers (I18), so the session still has calls to make for it.
+/// A release hands the lock to only some of the 500 readers (I18). The writer's session makes further calls for the others, so it
+/// still remembers the hold when Redis restarts.
 #[test]
 fn released_hold_is_not_reclaimed() {
     simulated(&[Kind::Write], async |rig| {
