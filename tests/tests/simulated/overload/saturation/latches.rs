@@ -11,7 +11,7 @@ use leasehold_tests::scenarios::{Client, Kind, simulated};
 use leasehold_tests::units::{MS, SECOND};
 use tokio::time::{Instant, sleep};
 
-use super::{Tally, fleet, offer, serves_and_recovers};
+use super::{Tally, fleet, mean, offer, serves_and_recovers};
 use crate::client::spawn;
 
 /// Each request arms a latch and waits for it. Another session counts it down half a second later. Each rate has its own names.
@@ -135,6 +135,23 @@ fn queued_counts_fail_unsent_in_an_outage() {
         sleep(10 * SECOND).await;
         assert!(unsent >= 1_000, "{unsent}");
         assert!(client.run(latch.count_down()).await.unwrap() >= 7_000 + unsent - 1);
+        rig.lose_data().await;
+    });
+}
+
+/// The latches that are already armed then need more than a response timeout.
+#[test]
+fn server_that_slows_down_leaves_no_outcome_unknown() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let (clients, tally) = (fleet(rig, 64).await, Arc::new(Tally::default()));
+        rig.simulation().1.set_cost(MS / 8);
+        offer_latches(&clients, &tally, 1_500, 3).await;
+        rig.simulation().1.set_cost(MS);
+        let served = offer_latches(&clients, &tally, 1_501, 20).await;
+        assert!(mean(&served) >= 150.0, "{served:?}");
+        assert_eq!(*tally.errors.lock().unwrap(), [""; 0]);
+        rig.simulation().1.set_cost(Duration::ZERO);
+        sleep(15 * SECOND).await;
         rig.lose_data().await;
     });
 }
