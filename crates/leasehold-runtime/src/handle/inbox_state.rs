@@ -45,7 +45,7 @@ impl InboxState {
         masters
     }
 
-    /// Records that a waiter for this key has queued, and now depends on a message.
+    /// Records that a waiter for this key has queued and now depends on a message, or that one is missing.
     pub(crate) fn expect_message(&self, key: &[u8]) {
         if let Some(expectation) = self.expectations.get(&self.topology.master_of(key)) {
             expectation.begin();

@@ -15,7 +15,7 @@ use crate::backend::Failure;
 use crate::clock::now;
 use crate::handle::{Core, Task};
 use crate::ops::{Caller, send};
-use crate::plan::Listener;
+use crate::plan::{Listener, ONGOING};
 use crate::state::{Registration, Run};
 
 /// Polls a topic once, and schedules the next poll.
@@ -43,6 +43,10 @@ pub(super) async fn look(grants: Grants, key: Arc<[u8]>, run: Run) {
             core.topology.health(&core.topology.master_of(&key)).note_check(began, sent);
             if !is_routine || look.check_ms < EXPIRY_LOOKAHEAD_MS {
                 core.topics.require_poll(&key);
+            }
+            // A message should have come first. While the inbox counts as alive, the polls of other topics may give way.
+            if is_routine && !due.is_first() && look.news.state != ONGOING {
+                core.inboxes.expect_message(&key);
             }
             let check_ms = if is_routine { look.check_ms.min(regular_ms) } else { look.check_ms };
             let usual = now().plus(check_delay(core, check_ms));

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use leasehold_latch::{Latch, LatchError};
 use leasehold_runtime::BackendErrorKind;
 use leasehold_tests::scenarios::{Client, Kind, simulated};
@@ -152,6 +152,32 @@ fn server_that_slows_down_leaves_no_outcome_unknown() {
         assert_eq!(*tally.errors.lock().unwrap(), [""; 0]);
         rig.simulation().1.set_cost(Duration::ZERO);
         sleep(15 * SECOND).await;
+        rig.lose_data().await;
+    });
+}
+
+/// Otherwise the polls of other latches would go on giving way until the inbox's heartbeat.
+#[test]
+fn poll_that_finds_a_latch_open_exposes_a_dead_inbox() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let (client, server) = (rig.client().await, rig.simulation().1);
+        let latch = Latch::new(client.session(), "batch").unwrap();
+        let inbox = || server.connections().into_iter().rfind(|id| server.is_subscribed(*id));
+        let first = inbox();
+        for is_dead in [false, true] {
+            client.run(latch.arm(1)).await.unwrap();
+            let count = async {
+                sleep(500 * MS).await;
+                first.filter(|_| is_dead).inspect(|id| server.silence(*id, 10 * SECOND));
+                latch.count_down().await
+            };
+            let (waited, counted) = client.run(join(latch.wait(), count)).await;
+            assert!(waited.is_ok() && counted.is_ok());
+            sleep(4 * SECOND).await;
+            assert_eq!(inbox() != first, is_dead);
+            client.run(latch.reset()).await.unwrap();
+        }
+        sleep(10 * SECOND).await;
         rig.lose_data().await;
     });
 }
