@@ -18,10 +18,11 @@ use tokio::runtime;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use super::address::Address;
 use super::batching::{Batcher, SendPath};
 use super::connect::{Connected, Timeouts, connect, not_connected_in_time};
 use super::connection_id::ConnectionId;
-use super::endpoint::Endpoint;
+use super::endpoint::{Endpoint, is_encrypted};
 use super::failure::Failure;
 use super::greeting::{Greeter, Target};
 use super::health::ServerHealth;
@@ -193,6 +194,12 @@ impl Connections {
         outcome: watch::Sender<Option<Result<OpenConnection, Failure>>>,
     ) {
         let opened = self.open().await;
+        if let Some(slow) = &self.server.slow_handshakes
+            && opened.is_err()
+            && self.target.health.is_strained()
+        {
+            slow.extend(&Address::of(&self.server.info));
+        }
         self.target.health.connecting_ended(opened.as_ref().err());
         let connections = Arc::downgrade(&self);
         drop(self);
@@ -224,7 +231,9 @@ impl Connections {
         }
         let speaks_resp3 = self.server.info.redis_settings().protocol().supports_resp3();
         let greeter = Arc::new(Greeter::new(self.target.clone(), speaks_resp3));
-        let connection = Connection { redis: connection, greeter };
+        let cork =
+            (self.target.is_background && is_encrypted(&self.server.info)).then(Arc::default);
+        let connection = Connection { redis: connection, greeter, cork };
         // After a refusal, as from a replica, the first call that depends on the greeting repeats it. So it does after a
         // timeout: a server that is busy with handshakes must not be asked for another one.
         if topology.masters().contains(server) {

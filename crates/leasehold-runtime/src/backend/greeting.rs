@@ -34,6 +34,8 @@ pub(super) struct Target {
     pub(super) health: Arc<ServerHealth>,
     /// `false` for connections that only examine a server. The session must not follow them to another master.
     pub(super) observes_grace: bool,
+    /// The connections carry the worker's calls.
+    pub(super) is_background: bool,
 }
 
 /// Greets over one connection.

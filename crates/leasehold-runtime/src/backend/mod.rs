@@ -30,6 +30,7 @@ mod batching;
 mod connect;
 mod connection_id;
 mod connections;
+mod cork;
 #[cfg(feature = "token-based-authentication")]
 mod credentials;
 mod diagnosis;

@@ -49,6 +49,7 @@ pub(crate) struct Router {
     timeouts: Timeouts,
     nodes: Arc<Mutex<Nodes>>,
     observes_grace: bool,
+    is_background: bool,
 }
 
 /// Each server's node, and whether that node may combine the calls of different locks in one script.
@@ -56,12 +57,23 @@ type Nodes = FxHashMap<Address, (Arc<Node>, bool)>;
 
 impl Router {
     pub(crate) fn new(topology: &Arc<Topology>, timeouts: Timeouts) -> Self {
-        Self { topology: topology.clone(), timeouts, nodes: Arc::default(), observes_grace: true }
+        Self {
+            topology: topology.clone(),
+            timeouts,
+            nodes: Arc::default(),
+            observes_grace: true,
+            is_background: false,
+        }
     }
 
     /// For connections that only examine a server. If they reach another master, the session must not follow them.
     pub(crate) fn without_grace(self) -> Self {
         Self { observes_grace: false, ..self }
+    }
+
+    /// For the worker's calls (`cork.rs`).
+    pub(crate) fn in_background(self) -> Self {
+        Self { is_background: true, ..self }
     }
 
     /// Connects to a server, if there is no connection yet. Tries again after a timeout, which one lost packet can cause.
@@ -441,7 +453,13 @@ impl Router {
 
     fn target(&self, server: &Address) -> Target {
         let (topology, observes_grace) = (self.topology.clone(), self.observes_grace);
-        Target { health: topology.health(server), topology, server: server.clone(), observes_grace }
+        Target {
+            health: topology.health(server),
+            topology,
+            server: server.clone(),
+            observes_grace,
+            is_background: self.is_background,
+        }
     }
 
     fn node(&self, server: &Address) -> Result<Arc<Node>, Failure> {

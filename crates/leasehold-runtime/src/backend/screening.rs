@@ -15,16 +15,19 @@ use leasehold_lua::{Call, Reply};
 use redis::Value;
 use redis::aio::MultiplexedConnection;
 
+use super::cork::{Cork, Unanswered};
 use super::failure::Failure;
 use super::greeting::Greeter;
 use super::incarnation::{Incarnation, Phase};
 use super::script::{self, Step};
 
-/// A connection for calls, and what its greeting has shown. Clones share both.
+/// A connection for calls, and what its greeting has shown. Clones share everything.
 #[derive(Clone)]
 pub(super) struct Connection {
     pub(super) redis: MultiplexedConnection,
     pub(super) greeter: Arc<Greeter>,
+    /// Only the worker's connections with TLS have one.
+    pub(super) cork: Option<Arc<Cork>>,
 }
 
 impl Connection {
@@ -33,12 +36,18 @@ impl Connection {
         self.incarnation().is_clear(self.greeter.number())
     }
 
+    /// Comes before the screening, whose result could be outdated afterwards.
+    async fn pass_cork(&self) -> Option<Unanswered<'_>> {
+        Some(self.cork.as_ref()?.pass(&self.greeter.target.health).await)
+    }
+
     pub(super) async fn greet(&self) -> Result<(), Failure> {
         Box::pin(self.greeter.greet(&mut self.redis.clone())).await
     }
 
     /// See [`script::run`].
     pub(super) async fn run(&self, call: &Call, asking: bool) -> Result<Reply, Failure> {
+        let _unanswered = self.pass_cork().await;
         let call = match self.is_clear() {
             true => Cow::Borrowed(call),
             false => Box::pin(self.screen(&[call])).await.remove(0)?,
@@ -48,6 +57,7 @@ impl Connection {
 
     /// See [`script::run_all`].
     pub(super) async fn run_all(&self, calls: &[Call]) -> Vec<Result<Value, Failure>> {
+        let _unanswered = self.pass_cork().await;
         let redis = &mut self.redis.clone();
         if self.is_clear() {
             return script::run_all(redis, calls).await;

@@ -1,7 +1,8 @@
 //! Gives TLS handshakes more time when they have kept timing out at a server that accepts connections.
 //!
 //! Redis computes a handshake even if its client has given up. If a fleet's handshakes take longer than the connect
-//! timeout, and every session keeps starting over, the server never does anything else again.
+//! timeout, and every session keeps starting over, the server never does anything else again. That can follow a restart,
+//! or an overload in which sessions replace their slow connections.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -34,13 +35,16 @@ struct Series {
     /// [`Moment::NEVER`] if the series has yet to begin, or to begin again.
     first: Moment,
     last: Moment,
+    follows_load: bool,
 }
 
 impl SlowHandshakes {
     /// Whether handshakes with this server get the extended timeout.
     pub(super) fn is_extended(&self, server: &Address) -> bool {
         let all = self.0.lock();
-        all.get(server).is_some_and(|it| it.is_current() && it.last.since(it.first) >= EXTEND_AFTER)
+        all.get(server).is_some_and(|it| {
+            it.is_current() && (it.follows_load || it.last.since(it.first) >= EXTEND_AFTER)
+        })
     }
 
     /// Records a slow handshake. It begins a series only if the server has accepted a TCP connection, because a black hole
@@ -48,11 +52,23 @@ impl SlowHandshakes {
     pub(super) fn record(&self, server: Address, addresses: &[SocketAddr], is_listening: bool) {
         let mut all = self.0.lock();
         all.retain(|_, series| series.is_current());
-        let new = || Series { addresses: addresses.into(), first: Moment::NEVER, last: now() };
+        let new = || Series {
+            addresses: addresses.into(),
+            first: Moment::NEVER,
+            last: now(),
+            follows_load: false,
+        };
         let series = all.entry(server).or_insert_with(new);
         series.last = now();
         if is_listening {
             series.first = series.first.min(series.last);
+        }
+    }
+
+    /// Extends a series at once, because the server was saturated just before. Waiting for [`EXTEND_AFTER`] would cost every lock.
+    pub(super) fn extend(&self, server: &Address) {
+        if let Some(series) = self.0.lock().get_mut(server).filter(|it| it.first != Moment::NEVER) {
+            series.follows_load = true;
         }
     }
 
@@ -69,7 +85,7 @@ impl SlowHandshakes {
                 series.addresses.clear();
             }
             series.addresses.extend(addresses);
-            series.first = Moment::NEVER;
+            (series.first, series.follows_load) = (Moment::NEVER, false);
         }
     }
 }

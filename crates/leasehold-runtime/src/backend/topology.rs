@@ -267,6 +267,11 @@ impl Topology {
         self.state.lock().changed < moment
     }
 
+    /// Whether connections to this server use TLS.
+    pub(crate) fn is_encrypted(&self, server: &Address) -> bool {
+        self.connection_info(server).is_some_and(|it| super::endpoint::is_encrypted(&it.info))
+    }
+
     /// How to connect to a server.
     pub(super) fn connection_info(&self, server: &Address) -> Option<Endpoint> {
         let mut endpoint = match self.named.iter().find(|it| Address::of(it) == *server).cloned() {

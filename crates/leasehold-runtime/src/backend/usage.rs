@@ -85,9 +85,16 @@ impl Usage {
     }
 
     /// This read had the `delay`.
-    pub(crate) fn judge(self, before: Self, delay: Duration) -> Option<DelayCause> {
+    pub(crate) fn judge(
+        self,
+        before: Self,
+        delay: Duration,
+        is_encrypted: bool,
+    ) -> Option<DelayCause> {
         let usage = self.since(before).filter(|it| it.time >= delay / 3)?;
         let (interval, in_scripts) = (usage.time, Duration::from_micros(usage.script_us));
+        // TLS adds about half of that for reading and answering the calls.
+        let in_scripts = if is_encrypted { in_scripts * 3 / 2 } else { in_scripts };
         let is_quick = delay <= MAX_UNEXPLAINED_DELAY;
         // Scripts get a third to four fifths of a saturated server's time. The rest goes into its connections.
         let is_full =
@@ -146,7 +153,7 @@ mod tests {
     }
 
     fn finding(usage: Usage, delay_ms: u64) -> Option<DelayCause> {
-        usage.judge(after(0, 0, 0), Duration::from_millis(delay_ms))
+        usage.judge(after(0, 0, 0), Duration::from_millis(delay_ms), false)
     }
 
     #[test]
@@ -160,6 +167,14 @@ mod tests {
             (20, 150, None),
         ] {
             assert_eq!(finding(after(750, 1000, script_ms), delay), expected);
+        }
+    }
+
+    #[test]
+    fn tls_leaves_less_time_for_scripts() {
+        let (before, delay) = (after(0, 0, 0), Duration::from_millis(500));
+        for (script_ms, expected) in [(270, Some(Load)), (100, None), (20, Some(Other))] {
+            assert_eq!(after(750, 1000, script_ms).judge(before, delay, true), expected);
         }
     }
 
@@ -203,7 +218,7 @@ mod tests {
     #[test]
     fn reset_and_a_clock_that_steps_back_show_nothing() {
         let (before, delay) = (after(750, 1000, 20), Duration::from_millis(500));
-        assert_eq!(after(1500, 10, 1).judge(before, delay), None);
-        assert_eq!(after(250, 2000, 40).judge(before, delay), None);
+        assert_eq!(after(1500, 10, 1).judge(before, delay, false), None);
+        assert_eq!(after(250, 2000, 40).judge(before, delay, false), None);
     }
 }

@@ -54,6 +54,7 @@ async fn investigate(
 ) -> Option<Duration> {
     let Master { core, server, .. } = master;
     let ask = |words| core.background.command_within(server, words, TIMEOUT);
+    let is_encrypted = core.topology.is_encrypted(server);
     let mut earlier: Option<Usage> = None;
     // A quota can mislead one reading, and a fleet that stops giving way collapses. So it takes two to end a known load.
     let mut needs_second = health.is_loaded();
@@ -65,7 +66,7 @@ async fn investigate(
         };
         let usage = Usage::read(&time, &info)?;
         let delay = health.note_question(sent);
-        match earlier.replace(usage).and_then(|before| usage.judge(before, delay)) {
+        match earlier.replace(usage).and_then(|before| usage.judge(before, delay, is_encrypted)) {
             Some(DelayCause::Other) if needs_second => needs_second = false,
             Some(cause) => {
                 health.explain_delay(cause);

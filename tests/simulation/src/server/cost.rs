@@ -14,6 +14,7 @@ const TURN: usize = 32;
 pub(super) struct Cost {
     per_call: Duration,
     per_byte: Duration,
+    reads_single_packets: bool,
     /// Timers count whole milliseconds. This rest is added to the next calls.
     unpaid: Duration,
     pub(super) calls: u64,
@@ -31,6 +32,11 @@ impl Server {
     /// From now on, the server needs this long for each byte that it receives.
     pub fn slow_down(&self, work_per_byte: Duration) {
         self.0.lock().cost.per_byte = work_per_byte;
+    }
+
+    /// From now on, a connection's turn is one packet. So Redis reads the records of TLS.
+    pub fn read_single_packets(&self) {
+        self.0.lock().cost.reads_single_packets = true;
     }
 
     /// Runs a script of another application, which takes this long. Returns when it has ended.
@@ -57,6 +63,7 @@ impl Cost {
     /// sends small packets gets no smaller share. That matters only if calls take time.
     pub(super) fn is_turn(&self, packets: &[(Vec<u8>, Instant)]) -> bool {
         self.per_call.is_zero()
+            || self.reads_single_packets
             || packets.iter().map(|(bytes, _)| calls::count(bytes)).sum::<usize>() >= TURN
     }
 

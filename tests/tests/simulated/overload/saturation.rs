@@ -3,6 +3,7 @@
 mod latches;
 mod late_replies;
 mod other_causes;
+mod tls;
 
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
