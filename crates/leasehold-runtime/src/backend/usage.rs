@@ -23,21 +23,8 @@ pub(crate) const SPACING: Duration = Duration::from_millis(250);
 const SIGNS: [&[&str]; 2] =
     [&["time", "hlen"], &["exists", "zscore", "zmscore", "zrem", "zremrangebyrank"]];
 
-/// The commands whose time counts. Renewals consist of the last five. With `zremrangebyrank`, latches would seem to take a
-/// larger share of the server than locks that take as long.
-const TIMED_SIGNS: [&str; 11] = [
-    "time",
-    "hlen",
-    "exists",
-    "zscore",
-    "zmscore",
-    "zrem",
-    "hmget",
-    "hexists",
-    "hdel",
-    "pttl",
-    "pexpireat",
-];
+/// Only the time of these counts. Renewals consist of them.
+const MORE_SIGNS: [&str; 5] = ["hmget", "hexists", "hdel", "pttl", "pexpireat"];
 
 /// With more scripts for each call of one list, most of them belong to another application.
 const MAX_SCRIPTS_PER_SIGN: u64 = 4;
@@ -79,7 +66,7 @@ impl Usage {
             scripts,
             script_us,
             signs: SIGNS.map(|list| sum(list)[0]),
-            sign_us: sum(&TIMED_SIGNS)[1],
+            sign_us: sum(&[SIGNS[0], SIGNS[1], &MORE_SIGNS].concat())[1],
             cpu_us: info.cpu_time().and_then(|it| it.as_micros().try_into().ok()),
         })
     }
