@@ -18,13 +18,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_lua::Keys;
-use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo};
+use redis::{ConnectionInfo, IntoConnectionInfo};
 use tokio::sync::Notify;
 
 use super::abilities::Abilities;
 use super::address::Address;
 use super::connect::tuned;
-use super::endpoint::{Access, Endpoint};
+use super::endpoint::{Access, Endpoint, is_encrypted};
 use super::failure::Failure;
 use super::health::ServerHealth;
 use super::identity::IdentityCheck;
@@ -166,8 +166,6 @@ impl Topology {
     /// # Errors
     /// [`Config`](ConnectError::Config) in a build without TLS, and [`NoCryptoProvider`](ConnectError::NoCryptoProvider).
     pub(crate) fn check(&self) -> Result<(), ConnectError> {
-        let is_encrypted =
-            |server: &ConnectionInfo| matches!(server.addr(), ConnectionAddr::TcpTls { .. });
         let uses_tls = is_encrypted(&self.template) || self.named.iter().any(is_encrypted);
         // Only redis-rs knows whether a program has turned on one of its TLS features.
         if uses_tls && "rediss://host".into_connection_info().is_err() {
@@ -269,7 +267,7 @@ impl Topology {
 
     /// Whether connections to this server use TLS.
     pub(crate) fn is_encrypted(&self, server: &Address) -> bool {
-        self.connection_info(server).is_some_and(|it| super::endpoint::is_encrypted(&it.info))
+        self.connection_info(server).is_some_and(|it| is_encrypted(&it.info))
     }
 
     /// How to connect to a server.
