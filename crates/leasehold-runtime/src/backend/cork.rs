@@ -1,8 +1,10 @@
-//! Makes the worker's calls share their writes to a strained server with TLS, as Nagle's algorithm does for TCP.
+//! Makes the worker's calls share their writes to a loaded server with TLS, as Nagle's algorithm does for TCP.
 //!
 //! Each write becomes a TLS record, and Redis reads only one record of a connection in each turn of its event loop. Under load,
 //! turns are rarer than releases, renewals and checks. So those would fall behind until they time out, while acquires stay quick
 //! enough on their own connection. Without TLS, Redis reads all that has arrived.
+//!
+//! The load has to be known as the cause. At a distant server, the wait would double the round trip, and so pass for a saturation.
 //!
 //! The worker has one thread, so calls that go on together are written together, and keep their order.
 
@@ -32,8 +34,8 @@ impl Cork {
     /// Resolves when a call may be sent.
     pub(super) async fn pass(&self, server: &ServerHealth) -> Unanswered<'_> {
         if self.unanswered.load(Relaxed) > 0
-            && server.is_strained()
-            && server.pace(server.recent_round_trip()) != Pace::Timely
+            && server.is_loaded()
+            && matches!(server.pace(server.recent_round_trip()), Pace::Late | Pace::Saturated)
             && Box::pin(timeout(MAX_WAIT, self.removed.notified())).await.is_err()
         {
             self.removed.notify_waiters();

@@ -24,7 +24,7 @@ use crate::sync::Mutex;
 const MAX_TIMELY_DELAY: Duration = Duration::from_millis(50);
 
 /// A shorter delay shows no saturation.
-const MIN_SATURATED_DELAY: Duration = Duration::from_millis(400);
+pub(super) const MIN_SATURATED_DELAY: Duration = Duration::from_millis(400);
 
 /// A longer delay of unknown cause always shows a saturation, because calls are about to time out.
 pub(super) const MAX_UNSATURATED_DELAY: Duration = Duration::from_millis(1400);

@@ -14,7 +14,9 @@ use std::time::Duration;
 use leasehold_lua::Reply;
 
 use super::info::{Info, read_time};
-use super::saturation::{DelayCause, MAX_UNEXPLAINED_DELAY, MAX_UNSATURATED_DELAY};
+use super::saturation::{
+    DelayCause, MAX_UNEXPLAINED_DELAY, MAX_UNSATURATED_DELAY, MIN_SATURATED_DELAY,
+};
 
 /// The least time between the beginnings of two reads.
 pub(crate) const SPACING: Duration = Duration::from_millis(250);
@@ -80,8 +82,9 @@ impl Usage {
     ) -> Option<DelayCause> {
         let usage = self.since(before).filter(|it| it.time >= delay / 3)?;
         let (interval, in_scripts) = (usage.time, Duration::from_micros(usage.script_us));
-        // TLS adds about half of that for reading and answering the calls.
-        let in_scripts = if is_encrypted { in_scripts * 3 / 2 } else { in_scripts };
+        // TLS adds about half of that for reading and answering the calls. With a shorter delay, the server may just have moved.
+        let adds_tls = is_encrypted && delay > MIN_SATURATED_DELAY;
+        let in_scripts = if adds_tls { in_scripts * 3 / 2 } else { in_scripts };
         let is_quick = delay <= MAX_UNEXPLAINED_DELAY;
         // Scripts get a third to four fifths of a saturated server's time. The rest goes into its connections.
         let is_full =
@@ -159,8 +162,10 @@ mod tests {
 
     #[test]
     fn tls_leaves_less_time_for_scripts() {
-        let (before, delay) = (after(0, 0, 0), Duration::from_millis(500));
-        for (script_ms, expected) in [(270, Some(Load)), (100, None), (20, Some(Other))] {
+        for (script_ms, delay, expected) in
+            [(270, 500, Some(Load)), (270, 150, None), (100, 500, None), (20, 500, Some(Other))]
+        {
+            let (before, delay) = (after(0, 0, 0), Duration::from_millis(delay));
             assert_eq!(after(750, 1000, script_ms).judge(before, delay, true), expected);
         }
     }

@@ -76,6 +76,22 @@ fn distant_server_gets_releases_at_once_before_and_after_a_load() {
     });
 }
 
+/// The first slow replies look like a saturation. Holding releases back would make them slower, and confirm that.
+#[test]
+fn server_that_moves_away_keeps_getting_all_requests() {
+    for round_trip in [150 * MS, 290 * MS, 450 * MS] {
+        simulated(&[Kind::Mutex], async move |rig| {
+            let (clients, tally) = (encrypted_fleet(rig, 4).await, Arc::default());
+            offer_locks(&clients, &tally, 200, 2).await;
+            rig.simulation().0.set_round_trip(round_trip);
+            let served = offer_locks(&clients, &tally, 201, 10).await;
+            assert!(served[2..].windows(2).all(|it| mean(it) >= 180.0), "{served:?}");
+            rig.simulation().0.set_round_trip(MS);
+            end_load(rig, &clients).await;
+        });
+    }
+}
+
 /// `network/handshakes.rs` shows that other outages begin with short attempts, and that the patience ends.
 #[test]
 fn handshakes_get_more_time_at_once_after_a_saturation() {
