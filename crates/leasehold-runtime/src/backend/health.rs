@@ -41,8 +41,8 @@ pub(crate) const MAX_HEALTHY_LATENCY: Duration = Duration::from_millis(250);
 /// A server is near if its present incarnation has ever answered this fast.
 const MAX_NEARBY_LATENCY: Duration = Duration::from_millis(10);
 
-/// After a check has shown a saturation, routine checks give way for this long.
-const CHECK_RECOVERY_TIME: Duration = Duration::from_secs(2);
+/// How long one slow reply of a saturated server counts, if no other follows.
+const RECOVERY_TIME: Duration = Duration::from_secs(2);
 
 /// How often a pause looks whether it is still needed.
 const PAUSE_STEP: Duration = Duration::from_millis(100);
@@ -156,8 +156,12 @@ impl ServerHealth {
     }
 
     /// Whether a call that is sent now would probably have no answer within [`MAX_HEALTHY_LATENCY`].
+    ///
+    /// A strained server is unlikely to have caught up just because the session has made no call for a moment.
     pub(crate) fn is_behind(&self) -> bool {
-        self.recent_round_trip() > MAX_HEALTHY_LATENCY && !self.round_trip_expires.get().passed()
+        let memory = || if self.is_strained() { RECOVERY_TIME } else { Duration::ZERO };
+        self.recent_round_trip() > MAX_HEALTHY_LATENCY
+            && !self.round_trip_expires.get().plus(memory()).passed()
     }
 
     pub(crate) fn is_near(&self) -> bool {
@@ -291,7 +295,7 @@ impl ServerHealth {
             self.backlog.lock().record(began, sent, at);
         }
         if pace == Pace::Saturated {
-            self.checks_recover.set(at.plus(CHECK_RECOVERY_TIME));
+            self.checks_recover.set(at.plus(RECOVERY_TIME));
         }
     }
 

@@ -48,6 +48,9 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 /// A test waits half of a check interval before it publishes a second time, but at least this long.
 const MIN_PUBLISH_TIMEOUT: Duration = Duration::from_millis(125);
 
+/// It also waits for this many recent round trips.
+const TIMEOUT_PER_ROUND_TRIP: u32 = 4;
+
 /// The longest interval between two tests of a mute server.
 const MAX_MUTE_TEST_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -310,7 +313,10 @@ async fn test(
         join(publish(), probe(core, server, channel, &proof)).await
     } else {
         // The connection for calls may have died with the subscription. Giving up on it early gets a new one.
-        match timeout(MIN_PUBLISH_TIMEOUT.max(core.settings.check_every / 2), publish()).await {
+        // A slow server gets longer, because a fleet's new connections would make it slower.
+        let slow = core.topology.health(server).recent_round_trip() * TIMEOUT_PER_ROUND_TRIP;
+        let limit = MIN_PUBLISH_TIMEOUT.max(core.settings.check_every / 2).max(slow);
+        match timeout(limit, publish()).await {
             Ok(receivers) => (receivers, Ok(0)),
             Err(_) => (publish().await, Ok(0)),
         }

@@ -2,6 +2,7 @@
 
 mod latches;
 mod late_replies;
+mod light_sessions;
 mod other_causes;
 mod tls;
 
@@ -85,9 +86,9 @@ async fn serves_and_recovers(usual: u32, seconds: u32, load: impl AsyncFn(u32, u
     assert!(share(5) >= 0.9 && (0.9..1.1).contains(&share(7)), "{after:?}");
 }
 
-/// Starts a request for one of 1,000 locks.
-fn request_lock(client: &Client, random: &mut fastrand::Rng, tally: &Arc<Tally>) {
-    let lock = client.lock_with(&random.u32(..1000).to_string(), LockOptions::default());
+/// Starts a request for one of so many `names`.
+fn request_lock(client: &Client, names: u32, random: &mut fastrand::Rng, tally: &Arc<Tally>) {
+    let lock = client.lock_with(&random.u32(..names).to_string(), LockOptions::default());
     let (work, tally) = (Duration::from_millis(random.u64(250..=750)), tally.clone());
     tokio::spawn(async move {
         match lock.acquire_within(5 * SECOND).await {
@@ -104,7 +105,7 @@ fn request_lock(client: &Client, random: &mut fastrand::Rng, tally: &Arc<Tally>)
 async fn offer_locks(clients: &[Client], tally: &Arc<Tally>, rate: u32, seconds: u32) -> Vec<u32> {
     let mut random = fastrand::Rng::with_seed(rate.into());
     let request =
-        |number: usize| request_lock(&clients[number % clients.len()], &mut random, tally);
+        |number: usize| request_lock(&clients[number % clients.len()], 1000, &mut random, tally);
     offer(rate, seconds, tally, request).await
 }
 
@@ -290,7 +291,7 @@ fn fleet_recovers_from_a_burst_that_times_out() {
         let (clients, tally) = (fleet(rig, 16).await, Arc::default());
         let mut random = fastrand::Rng::with_seed(1);
         for client in clients.iter().cycle().take(2_000) {
-            request_lock(client, &mut random, &tally);
+            request_lock(client, 1000, &mut random, &tally);
         }
         keeps_serving_after(rig, &clients, &tally, 35).await;
     });

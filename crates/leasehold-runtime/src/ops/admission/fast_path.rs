@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-use super::controller::{Bounds, MAX_DIRECT_CALLS, OVERDUE_WINDOW, SATURATED_WINDOW};
+use super::controller::{Bounds, MAX_DIRECT_CALLS, OVERDUE_WINDOW};
 use crate::backend::{Pace, ServerHealth};
 use crate::clock::{AtomicMoment, Moment, now};
 use crate::handle::Core;
@@ -63,12 +63,14 @@ impl<'a> DirectCall<'a> {
         let others = path.in_flight.fetch_add(1, Relaxed);
         let is_alone = || others == 0 && core.admission.running.load(Relaxed) == 0;
         core.admission.slow_start.asked(is_alone);
-        let limit = || match next_pace(core, &core.topology.health(&core.topology.master_of(key))) {
+        let server = core.topology.health(&core.topology.master_of(key));
+        let limit = || match next_pace(core, &server) {
             Pace::Timely | Pace::Excused | Pace::Steady => MAX_DIRECT_CALLS,
             Pace::Late => OVERDUE_WINDOW,
-            Pace::Saturated => SATURATED_WINDOW,
+            // Only a window can pause. Without that, a fleet of sessions with few requests would not give way.
+            Pace::Saturated => 0,
         };
-        let has_room = others < SATURATED_WINDOW || others < limit();
+        let has_room = (others == 0 && !server.is_strained()) || others < limit();
         (Self { path, beside: has_room.then_some(others) }, has_room)
     }
 }

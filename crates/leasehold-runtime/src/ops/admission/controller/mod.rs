@@ -17,8 +17,8 @@
 //! [`MAX_WINDOW`]. It shrinks while replies take [`MAX_QUEUEING_DELAY`] longer than the baseline latency, or if the first
 //! one takes a [`STALL_TIMEOUT`], and grows otherwise. The local queues take turns in it, and that of a busy lock gets
 //! only a part. While cancellations pile up, the window shrinks further, to half of its usual minimum. At a saturated
-//! server it shrinks to [`SATURATED_WINDOW`], and so does the fast path. With few local queues, each still gets one call at a
-//! time, so a free lock doesn't wait behind an overloaded one.
+//! server it shrinks to [`SATURATED_WINDOW`], and the fast path closes. If there are few local queues and one is long, each still
+//! gets one call at a time. So a free lock doesn't wait behind an overloaded one.
 //!
 //! If [`FAILURE_THRESHOLD`] acquires of a class fail within an [`OBSERVATION_INTERVAL`], the class *coalesces*: all of
 //! its acquires join the local queue, and one call serves several of them (`class.rs`). One of two limits applies then:
@@ -51,6 +51,7 @@
 //! [`MAX_CLASSES`]: queue::MAX_CLASSES
 //! [`STALL_TIMEOUT`]: window::STALL_TIMEOUT
 //! [`MIN_WINDOW`]: window::MIN_WINDOW
+//! [`SATURATED_WINDOW`]: window::SATURATED_WINDOW
 //! [`FAILURE_THRESHOLD`]: throttle::FAILURE_THRESHOLD
 //! [`MIN_REFILL_INTERVAL`]: budget::MIN_REFILL_INTERVAL
 //! [`MAX_JITTER`]: budget::MAX_JITTER
@@ -78,8 +79,7 @@ use self::throttle::Timer;
 use self::turns::{Turn, Turns};
 use self::window::MAX_WINDOW;
 pub(crate) use self::window::{
-    Bounds, LatencySample, MAX_DIRECT_CALLS, MAX_QUEUEING_DELAY, OVERDUE_WINDOW, Permit,
-    SATURATED_WINDOW, Window,
+    Bounds, LatencySample, MAX_DIRECT_CALLS, MAX_QUEUEING_DELAY, OVERDUE_WINDOW, Permit, Window,
 };
 use crate::backend::Pace;
 use crate::clock::Moment;
@@ -156,7 +156,7 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
     ) -> Option<(Arc<Sighting>, usize)> {
         let queue = self.queues.get_mut(lock)?;
         queue.sighting = new.or(queue.sighting.take());
-        Some((queue.sighting.clone()?, queue.classes.iter().map(Class::count_unsent).sum()))
+        Some((queue.sighting.clone()?, queue.count_unsent()))
     }
 
     /// Adds an acquire to its local queue. Run the returned steps first, so that it overtakes no acquire of its task.
@@ -311,8 +311,13 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
     }
 
     /// If the window has given way and there are few queues, the first one that has no call in flight.
+    ///
+    /// One of them has to be long. Otherwise a session with few requests would never give way, nor would a large fleet of them.
     fn turn_without_call(&self) -> Option<Turn> {
-        if !self.window.is_narrow() || self.queues.len() > OVERDUE_WINDOW {
+        if !self.window.is_narrow()
+            || self.queues.len() > OVERDUE_WINDOW
+            || self.queues.values().all(|queue| queue.count_unsent() <= OVERDUE_WINDOW)
+        {
             return None;
         }
         self.queues

@@ -50,6 +50,10 @@ impl<K: PartialEq, T: Ord + Copy> LocalQueue<K, T> {
         self.is_opening || self.classes.iter().any(Class::has_unsent)
     }
 
+    pub(super) fn count_unsent(&self) -> usize {
+        self.classes.iter().map(Class::count_unsent).sum()
+    }
+
     pub(super) fn in_flight(&self) -> usize {
         self.classes.iter().map(Class::in_flight).sum()
     }

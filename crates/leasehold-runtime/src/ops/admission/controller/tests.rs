@@ -12,11 +12,11 @@ use self::Input::{
     Answer, Congest, Fail, Fire, GaveUp, Grant, Join, Leave, Pass, Refused, Release, SetLimit,
     SetOpen, TimedOut,
 };
-use super::SATURATED_WINDOW;
 use super::Verdict::{Failed, Granted, Queued};
 use super::queue::MAX_CLASSES;
 use super::throttle::FAILURE_THRESHOLD;
 use super::throttle::Timer::{self, Observation, Refill};
+use super::window::SATURATED_WINDOW;
 use super::window::{MAX_WINDOW, MIN_WINDOW};
 use super::{
     Controller, DispatchStep, Id, LatencySample, LockKey, MAX_DIRECT_CALLS, MAX_QUEUEING_DELAY,
@@ -510,7 +510,7 @@ fn window_closes_and_pauses_at_a_saturated_server() {
     let mut rig = rig_with_full_window();
     let saturated = LatencySample { pace: Pace::Saturated, ..late(Duration::from_millis(450)) };
     let mut effects = String::new();
-    for _ in 0..=MAX_WINDOW {
+    for _ in 0..MAX_WINDOW {
         rig.answer(rig.unanswered[0], Granted, saturated);
         effects = rig.run_steps();
     }

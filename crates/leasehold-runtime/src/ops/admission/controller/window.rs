@@ -23,8 +23,8 @@ pub(super) const MAX_WINDOW: usize = 1024;
 /// Late replies shrink the window down to one batch. With less, a busy process could not keep a semaphore fully used.
 pub(super) const MIN_WINDOW: usize = 32;
 
-/// The smallest window at a saturated server, and the bound of the fast path there.
-pub(crate) const SATURATED_WINDOW: usize = 1;
+/// The smallest window at a saturated server.
+pub(super) const SATURATED_WINDOW: usize = 1;
 
 /// The longest pause between two calls to a saturated server.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
@@ -70,8 +70,6 @@ pub(crate) struct Bounds {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Permit {
     measures_baseline: bool,
-    /// The window had closed as far as it can.
-    is_only_one: bool,
 }
 
 impl Permit {
@@ -146,10 +144,7 @@ impl Window {
     /// A call is sent.
     pub(crate) fn acquire(&mut self) -> Permit {
         self.in_flight += 1;
-        Permit {
-            measures_baseline: self.in_flight <= MIN_WINDOW,
-            is_only_one: self.size == SATURATED_WINDOW,
-        }
+        Permit { measures_baseline: self.in_flight <= MIN_WINDOW }
     }
 
     /// A call has ended. An idle connection is not congested, so its next burst gets the whole window.
@@ -164,7 +159,7 @@ impl Window {
     /// A late reply shrinks the window to one less than the part in use, because only that part has an effect. A timely
     /// reply grows it. The steps are larger for a distant server, whose replies take longer to come.
     ///
-    /// For a large fleet, even one call at a time is too much. So if that call still finds the server saturated, a *pause*
+    /// For a large fleet, even one call at a time is too much. So if the only call in flight finds the server saturated, a *pause*
     /// follows, which counts as a call in flight. Returns its longest time. Call [`release`](Self::release) at its end.
     #[must_use]
     pub(crate) fn adjust(&mut self, sample: LatencySample) -> Option<Duration> {
@@ -211,7 +206,7 @@ impl Window {
             self.size = shrunk_to(MIN_WINDOW);
         }
         self.is_congested = self.size < MAX_WINDOW;
-        let pauses = gives_way && sample.permit.is_only_one;
+        let pauses = gives_way && self.in_flight == SATURATED_WINDOW;
         self.in_flight += usize::from(pauses);
         pauses.then(|| (sample.latency * 2).min(MAX_PAUSE))
     }
