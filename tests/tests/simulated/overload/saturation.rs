@@ -86,7 +86,7 @@ async fn serves_and_recovers(usual: u32, seconds: u32, load: impl AsyncFn(u32, u
     assert!(share(5) >= 0.9 && (0.9..1.1).contains(&share(7)), "{after:?}");
 }
 
-/// Starts a request for one of so many `names`.
+/// Starts a request for a random lock. `names` is the number of locks to choose from.
 fn request_lock(client: &Client, names: u32, random: &mut fastrand::Rng, tally: &Arc<Tally>) {
     let lock = client.lock_with(&random.u32(..names).to_string(), LockOptions::default());
     let (work, tally) = (Duration::from_millis(random.u64(250..=750)), tally.clone());
