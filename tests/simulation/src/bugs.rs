@@ -202,7 +202,7 @@ pub const SCRIPT_BUGS: &[ScriptBug] = &[
         "head .. (left == 0 and '1' or '2')",
         "head .. (over and '2' or '1')",
     ),
-    bug(Latch, "arming-forgets-the-outcome", "\nrecord_outcome()", ""),
+    bug(Latch, "arming-forgets-the-outcome", "\n  record_outcome()", ""),
     bug(Latch, "opener-is-not-recorded", "record_outcome(arrival)", ""),
     bug(
         Latch,

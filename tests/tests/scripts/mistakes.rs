@@ -20,10 +20,10 @@ use list::{IN_PIECES, IN_SCRIPTS};
 type Mistake = (&'static str, &'static str);
 
 /// The seeds of sequences that together notice all mistakes. Those that notice most come first.
-const BEST: [u64; 58] = [
+const BEST: [u64; 59] = [
     8, 40, 157, 208, 96, 106, 204, 24, 25, 14, 132, 119, 104, 2, 23, 4, 163, 41, 42, 166, 101, 11,
     188, 198, 3, 88, 382, 81, 16, 63, 235, 271, 70, 102, 10, 30, 57, 59, 71, 87, 94, 115, 141, 168,
-    199, 219, 228, 265, 318, 473, 652, 73, 107, 117, 93, 306, 367, 798,
+    199, 219, 228, 265, 318, 473, 652, 73, 107, 117, 93, 306, 367, 798, 79,
 ];
 /// How many other seeds to try. They may be needed if the sequences have changed. Then this test takes longer, and
 /// prints their numbers.

@@ -77,8 +77,8 @@ const SMALL_BOUNDS: &[(&str, &str)] = &[
     ("local MOST_EXPIRED = 256", "local MOST_EXPIRED = 2"),
     ("local MOST_ENTRIES = 64", "local MOST_ENTRIES = 3"),
     ("local MOST_PROCESSES = 32", "local MOST_PROCESSES = 2"),
-    ("local MOST_NOTIFIED = 100", "local MOST_NOTIFIED = 2"),
-    ("local MOST_SWEPT = 8", "local MOST_SWEPT = 2"),
+    ("local LAST_NOTIFIED = '99'", "local LAST_NOTIFIED = '1'"),
+    ("local MOST_SWEPT = '8'", "local MOST_SWEPT = '2'"),
 ];
 
 #[test]

@@ -17,31 +17,31 @@ local call_id, wanted, lasts_ms = ARGV[1], ARGV[2], ARGV[3]
 --#include clock
 --#include latch
 
-read_latch()
-local armed_as = redis.call('ZSCORE', ids, call_id)
-if armed_as or state() < RESET then
-  -- A write that usually changes nothing: a replica answers READONLY instead of an old state. It does not come first,
-  -- because after it Redis refuses no write at maxmemory.
-  redis.call('ZREMRANGEBYRANK', ids, '0', '-1000001')
-  if armed_as then return { 1, text(tonumber(armed_as)), wanted } end
-  return { 0, text(generation), text(count) }
+-- Many latches are used only once. A new name has nothing to read or to sweep.
+local is_used = redis.call('EXISTS', latch, ids) > 0
+local fresh = now_text
+if is_used then
+  read_latch()
+  local armed_as = redis.call('ZSCORE', ids, call_id)
+  if armed_as or state() < RESET then
+    -- A write that usually changes nothing: a replica answers READONLY instead of an old state. It does not come first,
+    -- because after it Redis refuses no write at maxmemory.
+    redis.call('ZREMRANGEBYRANK', ids, '0', '-1000001')
+    if armed_as then return { 1, text(tonumber(armed_as)), wanted } end
+    return { 0, text(generation), text(count) }
+  end
+  record_outcome()
+  -- Larger than every earlier generation and count, even if the clock went back.
+  local last = redis.call('ZRANGE', ids, '-1', '-1', 'WITHSCORES')
+  generation = math.max(now_us, (generation or 0) + 1, tonumber(last[2] or 0) + 1)
+  fresh = text(generation)
 end
 
-record_outcome()
--- Larger than every earlier generation and count, even if the clock went back.
-local last = redis.call('ZRANGE', ids, -1, -1, 'WITHSCORES')
-generation = math.max(now_us, (generation or 0) + 1, tonumber(last[2] or 0) + 1)
-local fresh = text(generation)
 redis.call('ZADD', ids, fresh, call_id)
--- Before the latch is created: a user who may not set an expiry gets none.
-local refused = end_in(tonumber(lasts_ms))
-if not refused then
-  local set = redis.pcall('HSET', latch, 'generation', fresh, 'count', wanted, 'left', wanted, 'expires_ms', lasts_ms, 'over', '0')
-  refused = type(set) == 'table' and set or end_in(tonumber(lasts_ms))
-end
+local refused = end_in(tonumber(lasts_ms), 'generation', fresh, 'count', wanted, 'left', wanted, 'expires_ms', lasts_ms, 'over', '0')
 if refused then
   redis.call('ZREM', ids, call_id)
   return refused
 end
-sweep()
+if is_used then sweep() end
 return { 1, fresh, wanted }

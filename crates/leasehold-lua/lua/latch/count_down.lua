@@ -44,8 +44,7 @@ elseif left > 0 then
   -- Writes the id first, because without it a repeated call would count again (I6, I15). If the second write fails, the
   -- first is undone.
   redis.call('ZADD', ids, text(generation + count - left + 1), id)
-  local set = redis.pcall('HSET', latch, 'left', text(left - 1))
-  local refused = type(set) == 'table' and set or end_in(expires_ms)
+  local refused = end_in(expires_ms, 'left', text(left - 1))
   if refused then
     redis.pcall('HSET', latch, 'left', text(left))
     redis.call('ZREM', ids, id)
@@ -54,6 +53,7 @@ elseif left > 0 then
   left = left - 1
   answer = left
   if arrival ~= '' then record_outcome(arrival) end
-  sweep()
+  -- The call that armed it has swept for the first count.
+  if left < count - 1 then sweep() end
 end
 return reply({ 1, answer, left == 0 and notify_latch('1') or 0 })

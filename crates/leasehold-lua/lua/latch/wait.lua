@@ -22,7 +22,7 @@ local listener, wait_ms, check_ms = ARGV[1], tonumber(ARGV[2]), tonumber(ARGV[3]
 --#include latch
 
 -- A write that changes nothing: see count_down. So waiting works at maxmemory too, which costs one entry per session.
-redis.call('ZREMRANGEBYRANK', waiters, 0, -100001)
+redis.call('ZREMRANGEBYRANK', waiters, '0', '-100001')
 read_latch()
 local now_is = state()
 if now_is ~= WAITS then
@@ -32,21 +32,20 @@ if now_is ~= WAITS then
   return { 3, 0, 0, outcomes() }
 end
 
-redis.call('ZADD', waiters, text(now_ms + wait_ms), listener)
-if redis.call('PTTL', waiters) < wait_ms then
-  local refused = redis.pcall('PEXPIREAT', waiters, text(now_ms + wait_ms))
+local listens_until, lasts_ms = text(now_ms + wait_ms), redis.call('PTTL', waiters)
+redis.call('ZADD', waiters, listens_until, listener)
+if lasts_ms < wait_ms then
+  local refused = redis.pcall('PEXPIREAT', waiters, listens_until)
   if type(refused) == 'table' then
     redis.call('ZREM', waiters, listener)
     return refused
   end
 end
--- Removes dead sessions, a few in each call.
-local first = redis.call('ZRANGE', waiters, 0, MOST_SWEPT - 1, 'WITHSCORES')
-local dead = 0
-for i = 2, #first, 2 do
-  if tonumber(first[i]) <= now_ms then dead = dead + 1 end
+-- Removes dead sessions, a few in each call. The first to wait has found no key.
+if lasts_ms ~= -2 then
+  local dead = #redis.call('ZRANGE', waiters, '-inf', since_text, 'BYSCORE', 'LIMIT', '0', MOST_SWEPT)
+  if dead > 0 then redis.call('ZREMRANGEBYRANK', waiters, '0', dead - 1) end
 end
-if dead > 0 then redis.call('ZREMRANGEBYRANK', waiters, 0, dead - 1) end
 -- No message is sent when the latch expires, so the session has to ask again by then.
 local ends_ms = redis.call('PTTL', latch)
 if ends_ms >= 0 then check_ms = math.max(1, math.min(check_ms, ends_ms)) end

@@ -12,7 +12,7 @@
 -- id that counted has `generation` + n. So a repeated call gets the same reply as the first (I6), and ids of earlier
 -- generations don't count in this one (I15).
 local KEPT_MS = 60000 -- all copies of a call arrive within this time
-local MOST_SWEPT = 8
+local MOST_SWEPT = '8'
 local MOST_OUTCOMES = 32
 local WAITS, OPEN, RESET, UNARMED = 0, 1, 2, 3
 
@@ -55,18 +55,21 @@ local function record_outcome(opener)
   past = all
 end
 
--- Sets the expiry of both keys. If Redis refuses that, returns its error, so that the caller can undo what it has
--- written: no key may stay forever (I17).
-local function end_in(ms)
-  local refused = redis.pcall('PEXPIREAT', ids, text(now_ms + math.max(ms, KEPT_MS)))
-  if type(refused) ~= 'table' then refused = redis.pcall('PEXPIREAT', latch, text(now_ms + ms)) end
-  return type(refused) == 'table' and refused or nil
+-- Sets the expiry of both keys, and writes these fields of the latch in between. So a user who may not set an expiry
+-- creates no latch. If Redis refuses a command, returns its error, so that the caller can undo what it has written: no
+-- key may stay forever (I17).
+local function end_in(ms, ...)
+  local ends = text(now_ms + ms)
+  local reply = redis.pcall('PEXPIREAT', ids, ms < KEPT_MS and text(now_ms + KEPT_MS) or ends)
+  if ... and type(reply) ~= 'table' then reply = redis.pcall('HSET', latch, ...) end
+  if type(reply) ~= 'table' then reply = redis.pcall('PEXPIREAT', latch, ends) end
+  return type(reply) == 'table' and reply or nil
 end
 
 -- Removes ids of earlier generations, at most MOST_SWEPT in each call (I18), once no copy of their calls can arrive any
 -- more. Ignores errors, because the caller has already made its change.
 local function sweep()
   local before = math.min(generation, now_us - KEPT_MS * 1000)
-  local old = #redis.pcall('ZRANGE', ids, '-inf', text(before - 1), 'BYSCORE', 'LIMIT', '0', text(MOST_SWEPT))
-  if old > 0 then redis.pcall('ZREMRANGEBYRANK', ids, 0, old - 1) end
+  local old = #redis.pcall('ZRANGE', ids, '-inf', text(before - 1), 'BYSCORE', 'LIMIT', '0', MOST_SWEPT)
+  if old > 0 then redis.pcall('ZREMRANGEBYRANK', ids, '0', old - 1) end
 end

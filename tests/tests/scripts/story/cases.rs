@@ -219,6 +219,7 @@ pub(crate) const CASES: &[Case] = &[
         SetLimit(5), Acquire(permits(1, 10, 1, 200)), ResetLimit(2), Pass(190_000), Inspect, Pass(30_000), Inspect,
     ]),
     ("a latch forgets old calls", LATCH, false, &[Do(old_arms)]),
+    ("a latch forgets old counts", LATCH, false, &[Do(old_counts)]),
     ("pausing again only moves the end, and a copy changes nothing", SEMAPHORE, false, &[
         Pause(1, 900), Pause(2, 900), Pause(3, 5), Inspect, Acquire(permits(1, 10, 1, 30)), Pause(4, 0), Pause(1, 900),
         Acquire(permits(1, 11, 2, 30)), Inspect,
@@ -389,6 +390,21 @@ fn old_arms(story: &mut Story<'_>) -> Outcome {
         same(&ids.contains("a101"), &(call < 103))?;
         story.reset(story.latch.number())?;
         story.run_step(LATCH, Pass(31_000))?;
+    }
+    Ok(())
+}
+
+/// A generation leaves more ids than one call removes. The next one of the same size removes them all.
+fn old_counts(story: &mut Story<'_>) -> Outcome {
+    for (call, first) in [(101, 1_000), (102, 2_000)] {
+        story.arm(call, 20, 90_000)?;
+        for number in first..first + 20 {
+            story.count_down(story.latch.number(), number)?;
+        }
+        let ids = story.server.ask(cmd("ZCARD").arg(&*latch::keys()[1]))?.reply;
+        same(&ids, &redis::Value::Int(21))?;
+        story.run_step(LATCH, Pass(61_000))?;
+        story.reset(story.latch.number())?;
     }
     Ok(())
 }
