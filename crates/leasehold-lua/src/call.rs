@@ -1,5 +1,6 @@
 //! A script call and its reply, as values.
 
+use core::fmt::NumBuffer;
 use std::fmt;
 
 use crate::script::Script;
@@ -50,6 +51,15 @@ impl Words {
     /// The word at this place.
     pub(crate) fn get(&self, at: usize) -> &[u8] {
         self.iter().nth(at).unwrap_or_default()
+    }
+
+    /// The first `count` words as they are stored, for [`begins_with`](Self::begins_with).
+    pub(crate) fn head(&self, count: usize) -> &[u8] {
+        &self.bytes[..self.iter().take(count).map(|word| LENGTH + word.len()).sum()]
+    }
+
+    pub(crate) fn begins_with(&self, head: &[u8]) -> bool {
+        self.bytes.starts_with(head)
     }
 
     /// Adds a word.
@@ -149,29 +159,13 @@ impl Word for str {
     }
 }
 
-/// The numbers from 00 to 99.
-const DIGIT_PAIRS: [[u8; 2]; 100] = {
-    let (mut pairs, mut number) = ([[0; 2]; 100], 0);
-    while number < 100 {
-        pairs[number as usize] = [b'0' + number / 10, b'0' + number % 10];
-        number += 1;
-    }
-    pairs
-};
-
 impl Word for u64 {
     fn write_to(&self, buffer: &mut Vec<u8>) {
         if let Ok(digit @ 0..10) = u8::try_from(*self) {
             return buffer.push(b'0' + digit);
         }
         // `write!` takes several times as long, and an acquire with its release contains 15 numbers.
-        let (mut pairs, mut first, mut rest) = ([[0; 2]; 10], 10, *self);
-        while rest > 0 {
-            first -= 1;
-            (pairs[first], rest) = (DIGIT_PAIRS[(rest % 100) as usize], rest / 100);
-        }
-        let digits = pairs[first..].as_flattened();
-        buffer.extend_from_slice(digits.strip_prefix(b"0").unwrap_or(digits));
+        self.format_into(&mut NumBuffer::new()).write_to(buffer);
     }
 }
 

@@ -40,6 +40,8 @@ pub struct Group<'a, T> {
     shared: usize,
     /// The call with the highest floor for tokens, whose terms apply to all.
     newest: &'a Call,
+    /// Its shared arguments. Most calls have the very same.
+    head: &'a [u8],
 }
 
 /// Whether a call can join a [`Group`]. Those that serve many acquisitions travel alone.
@@ -86,7 +88,8 @@ impl<'a, T> Group<'a, T> {
             (Vec::with_capacity(TYPICAL_GROUP_SIZE), Vec::with_capacity(TYPICAL_GROUP_SIZE));
         members.push((call, tag));
         locks.push((lock_of(call), 1));
-        Self { members, locks, shared: call.args.len() - own, newest: call }
+        let shared = call.args.len() - own;
+        Self { members, locks, shared, newest: call, head: call.args.head(shared) }
     }
 
     /// Whether there is room, and this call has the script and the options of the others.
@@ -94,23 +97,23 @@ impl<'a, T> Group<'a, T> {
         self.members.len() < MAX_GROUP_SIZE
             && ptr::eq(call.script, self.newest.script)
             && call.args.len() == self.newest.args.len()
-            && self.options_of(call).eq(self.options_of(self.newest))
-            && (self.has_terms_of(call) || terms_of(call).1 == terms_of(self.newest).1)
+            && (call.args.begins_with(self.head) || self.differs_only_in_floor(call))
     }
 
     fn options_of<'b>(&self, call: &'b Call) -> impl Iterator<Item = &'b [u8]> {
         call.args.iter().take(self.shared).skip(OPTIONS)
     }
 
-    fn has_terms_of(&self, call: &Call) -> bool {
-        call.args.get(TERMS) == self.newest.args.get(TERMS)
+    fn differs_only_in_floor(&self, call: &Call) -> bool {
+        self.options_of(call).eq(self.options_of(self.newest))
+            && terms_of(call).1 == terms_of(self.newest).1
     }
 
     /// Adds a call that the group [accepts](Self::accepts). It runs after the others for its lock.
     pub fn add(&mut self, call: &'a Call, tag: T) {
         debug_assert!(self.accepts(call));
-        if !self.has_terms_of(call) && terms_of(call).0 > terms_of(self.newest).0 {
-            self.newest = call;
+        if !call.args.begins_with(self.head) && terms_of(call).0 > terms_of(self.newest).0 {
+            (self.newest, self.head) = (call, call.args.head(self.shared));
         }
         let lock = lock_of(call);
         // The names of locks often begin alike.
