@@ -49,9 +49,14 @@ const FIRST_RATE: f64 = 1000.0;
 /// With few sessions, the last version survives the largest load, and its rate varies widely. So the builds take turns.
 const GAIN_ROUNDS: usize = 5;
 
-/// The loads beside another application, in requests per second. A whole core serves several times as many.
-const MODEST_LOADS: [(Kind, f64); 3] =
-    [(Kind::Mutex, 2500.0), (Kind::Latch, 1000.0), (Kind::Latch, 2500.0)];
+/// The loads beside another application: sessions, and requests per second. A whole core serves several times as many.
+const MODEST_LOADS: [(Kind, usize, f64); 5] = [
+    (Kind::Mutex, 4, 2500.0),
+    (Kind::Latch, 4, 1000.0),
+    (Kind::Latch, 4, 2500.0),
+    (Kind::Latch, 16, 1500.0),
+    (Kind::Latch, 64, 2000.0),
+];
 const MODEST_SECONDS: usize = 30;
 
 /// The name of a row. `who` is a build, or rslock.
@@ -82,10 +87,10 @@ pub async fn measure(selection: Selection<'_>) -> Result<Table> {
             sweep(&mut table, Load::new(kind, sessions, capacity, seconds), compares).await?;
         }
     }
-    for (kind, rate) in MODEST_LOADS {
-        let row = format!("{}, {rate}/s, beside a neighbour", kind.name());
+    for (kind, sessions, rate) in MODEST_LOADS {
+        let row = format!("{}, {rate}/s from {sessions} sessions, beside a neighbour", kind.name());
         if compares && text.split('|').any(|it| row.contains(it)) {
-            beside_neighbours(&mut table, &row, Load::new(kind, SESSIONS[0], rate, MODEST_SECONDS))
+            beside_neighbours(&mut table, &row, Load::new(kind, sessions, rate, MODEST_SECONDS))
                 .await?;
         }
     }
