@@ -50,7 +50,11 @@ fn reclaim_yields_only_to_later_holders() {
 
 #[test]
 fn grace_grows_to_nine_seconds_and_never_begins_again() {
-    let mut server = InMemory::start(&[]);
+    play_growth(&mut InMemory::start(&[]));
+}
+
+pub(crate) fn play_growth(server: &mut impl Redis) {
+    server.ask(&cmd("FLUSHALL")).expect("a reply");
     let mut greeting = Greeting { anchor: 1, wish: Wish::More, ..Greeting::default() };
     for (after_ms, left_ms) in [(0, 3000), (2500, 1000)]
         .into_iter()
@@ -58,7 +62,7 @@ fn grace_grows_to_nine_seconds_and_never_begins_again() {
         .chain([(8500, 500), (9000, 0), (8000, 0)])
     {
         server.set_time(START_US + after_ms * 1000);
-        let answer = run(&mut server, &greeting.call(KEY)).expect("no error");
+        let answer = run(server, &greeting.call(KEY)).expect("no error");
         let greeted = Greeted::decode(&answer).expect("a reply").expect("INFO is allowed");
         assert_eq!(greeted.left_ms, left_ms, "after {after_ms} ms");
         (greeting.seen, greeting.seen_epoch) = (greeted.id, greeted.epoch);

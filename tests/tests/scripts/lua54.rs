@@ -14,7 +14,7 @@ use redis::{Arg, Cmd, Parser, Value, cmd};
 
 use crate::server::{InMemory, Redis, Seen, evaluate, reply, sha1};
 use crate::story::{MUTEX, START_US, Story, keys, terms_above};
-use crate::{marker, play, records};
+use crate::{grace, marker, play, records};
 
 /// The server in memory, with another interpreter for its scripts.
 struct Lua54 {
@@ -127,9 +127,16 @@ fn scripts_keep_the_rules_and_return_integers() {
     play(20, |_, steps, _| crate::job_queue::play(&mut server, steps));
     crate::job_queue::play_repair(&mut server);
     marker::play_refusals(&mut server);
+    grace::play(&mut server);
     if !is_quick() {
         assert_eq!(server.called, scripts().into_iter().map(Script::name).collect());
     }
+}
+
+#[test]
+#[ignore = "needs lua5.4"]
+fn grace_grows_and_ends() {
+    grace::play_growth(&mut Lua54::start());
 }
 
 /// The sequences seldom get here: a token's lifetime is a quotient if the clock is behind that token, and the mark of a
