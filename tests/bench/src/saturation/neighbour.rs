@@ -16,6 +16,9 @@ const SCRIPT_TIME: Duration = Duration::from_millis(8);
 /// A trial with this many steps shows how many take [`SCRIPT_TIME`].
 const TRIAL_STEPS: u32 = 200_000;
 
+/// The shortest of these counts. A disturbed trial would give one build a weaker neighbour than the other.
+const TRIALS: usize = 8;
+
 /// What its scripts spend their time on.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub enum Neighbour {
@@ -45,9 +48,13 @@ impl Neighbour {
         let run = async move |connection: &mut _, steps: u32| {
             script.key(&["table", "value"]).arg(steps).invoke_async::<()>(connection).await
         };
-        let (mut connection, began) = (connect(&server.url()).await, Instant::now());
-        run(&mut connection, TRIAL_STEPS).await?;
-        let steps = (f64::from(TRIAL_STEPS) * SCRIPT_TIME.div_duration_f64(began.elapsed())) as u32;
+        let (mut connection, mut shortest) = (connect(&server.url()).await, Duration::MAX);
+        for _ in 0..TRIALS {
+            let began = Instant::now();
+            run(&mut connection, TRIAL_STEPS).await?;
+            shortest = shortest.min(began.elapsed());
+        }
+        let steps = (f64::from(TRIAL_STEPS) * SCRIPT_TIME.div_duration_f64(shortest)) as u32;
         let mut tasks = JoinSet::new();
         for _ in 0..CONNECTIONS {
             let (mut connection, run) = (connect(&server.url()).await, run.clone());
