@@ -43,6 +43,9 @@ leasehold = { path = '$sources/crates/leasehold', features = ["${4// /\", \"}"] 
 tokio = { version = "1", features = ["full"] }
 $(printf '%s\n' "${@:5}")
 
+[lints.cargo]
+unused_dependencies = "allow" # Programs share a build only if they have the same dependencies.
+
 [profile.dev]
 debug = false
 
