@@ -22,7 +22,8 @@ fn session_opens_whichever_syn_is_lost() {
     });
 }
 
-/// The kernel would resend the acquire after about 13 and 27 seconds.
+/// The kernel would resend the acquire after about 13 and 27 seconds. The session gives up its cancellation in between, after
+/// `waiter_deadline` and `grant_lease`.
 #[test]
 fn failed_acquire_never_arrives() {
     isolated(async |host| {
@@ -33,10 +34,10 @@ fn failed_acquire_never_arrives() {
         server.flushall().await;
         host.drop_packets("meta l4proto tcp");
         lock("late").acquire_within(SECOND).await.unwrap_err();
-        sleep(17 * SECOND).await;
+        sleep(22 * SECOND).await;
         assert_eq!(session.statistics().tracked, 0, "the cancellation was given up");
         host.heal();
-        sleep(14 * SECOND).await;
+        sleep(9 * SECOND).await;
         assert_eq!(server.dbsize().await, 0);
     });
 }
