@@ -40,7 +40,7 @@ pub struct Group<'a, T> {
     shared: usize,
     /// The call with the highest floor for tokens, whose terms apply to all.
     newest: &'a Call,
-    /// Its shared arguments. Most calls have the very same.
+    /// The shared arguments of `newest`, as bytes. Most calls have the same bytes, so one comparison accepts them.
     head: &'a [u8],
 }
 

@@ -16,7 +16,7 @@ const SCRIPT_TIME: Duration = Duration::from_millis(8);
 /// A trial with this many steps shows how many take [`SCRIPT_TIME`].
 const TRIAL_STEPS: u32 = 200_000;
 
-/// The shortest of these counts. A disturbed trial would give one build a weaker neighbour than the other.
+/// Only the fastest trial is used. One that was disturbed would give one build a weaker neighbour than the other.
 const TRIALS: usize = 8;
 
 /// What its scripts spend their time on.
