@@ -180,7 +180,8 @@ impl Load {
     async fn use_new_names<L: Lock>(&self) -> Sample {
         let mut meter = Meter::connect(&self.servers, L::COMMANDS).await;
         let client = L::connect(&self.url).await;
-        meter.end_phase().await;
+        // Opening a session stores the server's grace marker, which belongs to no name.
+        let keys_before = meter.end_phase().await.keys;
         let task = async |first| {
             let mut acquired = 0;
             for number in (first..self.new_names).step_by(self.tasks) {
@@ -192,7 +193,9 @@ impl Load {
         let acquired = join_all((0..self.tasks).map(|first| task(first).boxed_local())).await;
         // Redis removes expired keys in the background.
         tokio::time::sleep(self.window).await;
-        Sample { acquired, during: meter.end_phase().await, ..Sample::default() }
+        let mut during = meter.end_phase().await;
+        during.keys -= keys_before;
+        Sample { acquired, during, ..Sample::default() }
     }
 
     /// Waits until a task has its lock, unless it has to queue. If 100,000 tasks began at once, the first locks would
