@@ -3,8 +3,10 @@
 //! Counts, and ratios to the last version in the same run, guard against regressions. A figure that is too noisy for
 //! their bounds gets no limit, never a wider one. A load under which leasehold fails counts as a missed limit.
 //!
-//! A limit applies to the median of the rounds, before rounding. An incident, such as a lost lock, counts in any round. The two
-//! builds differ only in leasehold's crates, and take turns. Their ratios are printed, but never published.
+//! A limit applies to the median of the rounds, before rounding. An incident, such as a lost lock, counts in any round.
+//!
+//! The builds of the working tree and of the last version differ only in leasehold's crates, and take turns in the same run. Their
+//! ratios are printed, but never published.
 //!
 //! Something steadier guards each noisy figure:
 //!
