@@ -3,7 +3,9 @@
 use std::io::Read;
 
 use futures_util::future::join_all;
+use leasehold::redis::Script;
 use leasehold::{LockOptions, Mutex, MutexGuard, Name, Semaphore, Session};
+use leasehold_tests::observe::Monitor;
 use leasehold_tests::proxy::Profile;
 use leasehold_tests::scene::{mutex, queued, run_command, session};
 use leasehold_tests::{FaultProxy, Server};
@@ -32,17 +34,22 @@ fn names(table: &str) -> Vec<&str> {
 async fn locks_are_read_in_batches_and_only_if_they_are_wanted() {
     let server = Server::start();
     let _held = hold(&session(&server.url()).await, orders(2500)).await;
+    // The holder sends heartbeats meanwhile, so only the scripts that list are counted.
+    let listing =
+        leasehold_lua::scripts().into_iter().filter(|it| it.name().starts_with("operator/"));
+    let hashes: Vec<_> = listing.map(|it| Script::new(it.source()).get_hash().to_owned()).collect();
     let list = async |arguments: &[&str]| {
         server.reset_stats().await;
+        let monitor = Monitor::of(&server);
         let (code, out, said) = ended(&server, &[&["ls"], arguments].concat());
         assert_eq!(code, 0, "{said}");
-        let calls = server.command_calls().await;
-        (out, said, calls.of(&["evalsha"]), calls.of(&["hgetall"]))
+        let commands = monitor.commands(&server).await;
+        let scripts = commands.iter().filter(|it| hashes.iter().any(|hash| it.contains(hash)));
+        (out, said, scripts.count(), server.command_calls().await.of(&["hgetall"]))
     };
-    let (_, _, to_connect, _) = list(&["nothing"]).await;
     let (out, _, scripts, read) = list(&[]).await;
     assert_eq!(names(&out), orders(2500).map(|name| name.to_string()).collect::<Vec<_>>());
-    assert_eq!((scripts - to_connect, read), (25, 2500));
+    assert_eq!((scripts, read), (25, 2500));
 
     let (out, _, _, read) = list(&["order:?77?"]).await;
     assert_eq!((names(&out).len(), read), (20, 20));
