@@ -119,9 +119,8 @@ move_keys() {
   for db in $(databases "$source"); do
     while keys=$(next_keys "$db") && [ -n "$keys" ]; do
       before=$(restores) || fail "with MIGRATE_TO, $target has to answer INFO" || return
-      # A silent target blocks the source, so give up well before the cluster would fail over.
-      reply=$(printf 'MIGRATE %s %s "" %s 5000 %s KEYS %s\n' "${to%:*}" "${to##*:}" "$db" "$login" "$keys" |
-        at "$source" -n "$db")
+      reply=$(printf 'MIGRATE %s %s "" %s %s %s KEYS %s\n' "${to%:*}" "${to##*:}" "$db" "$(timeout_ms)" "$login" \
+        "$(printf '%s' "$keys" | tr '\n' ' ')" | at "$source" -n "$db")
       case $reply in
         NOKEY) ;;
         OK) has_arrived || fail "$target has not confirmed the keys that were sent to $to" || warn_of_strays || return ;;
@@ -129,6 +128,13 @@ move_keys() {
       esac
     done
   done
+}
+
+# A silent target blocks the source, so give up well before the cluster would fail over. But a target is also silent while it
+# restores a key, so add a second for each 10 MB. A key that has expired meanwhile causes an error, which counts as 0.
+timeout_ms() {
+  printf '%s\n' "$keys" | sed 's/^/MEMORY USAGE /' | cli -h "${source%:*}" -p "${source##*:}" -n "$db" |
+    awk '{ bytes += $1 } END { printf "%d", 5000 + bytes / 10000 }'
 }
 
 has_arrived() {
@@ -149,9 +155,9 @@ restores() {
   stats=$(at "$target" INFO commandstats) && printf '%s\n' "$stats" | sed -n '/^cmdstat_restore/p'
 }
 
-# next_keys DB: up to 100 keys on one line, quoted as redis-cli reads them back.
+# next_keys DB: up to 100 keys, one on each line, quoted as redis-cli reads them back.
 next_keys() {
-  at "$source" -n "$1" --no-raw CLUSTER GETKEYSINSLOT "$slot" 100 | sed -n 's/^ *[0-9]*) //p' | tr '\n' ' '
+  at "$source" -n "$1" --no-raw CLUSTER GETKEYSINSLOT "$slot" 100 | sed -n 's/^ *[0-9]*) //p'
 }
 
 # Sets `login` to the words with which MIGRATE logs in at the target. They go through a pipe, so no process list shows them.

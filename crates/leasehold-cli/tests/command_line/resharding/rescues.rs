@@ -370,6 +370,23 @@ async fn slot_is_moved_in_every_database() {
     }
 }
 
+/// The pause stands for the time in which the target restores a large key.
+#[tokio::test]
+#[ignore = "needs redis-cli"]
+async fn silent_target_gets_more_time_for_large_keys() {
+    let finish = async |bytes: u32, silent_ms: u32| {
+        let scene = Scene::start(0).await;
+        scene.tolerate_stalls();
+        ask::<()>(scene.owner(), ("SETRANGE", "{webhooks} of the user", bytes, "x"));
+        scene.half_move(&[]).await;
+        ask::<()>(scene.other(), ("CLIENT", "PAUSE", silent_ms, "WRITE"));
+        scene.try_guide(FINISH, "").await
+    };
+    let (large, small) = tokio::join!(finish(100_000_000, 8000), finish(1, 60_000));
+    assert_eq!(large.0, 0, "{}", large.1);
+    assert!(small.0 != 0 && small.1.contains("IOERR"), "{}", small.1);
+}
+
 /// After a timeout of `MIGRATE`, both nodes have a key.
 #[tokio::test]
 #[ignore = "needs redis-cli"]
