@@ -76,9 +76,9 @@ library_folders() {
 }
 
 # use_rust PACKAGE…: puts conda-forge's toolchain first on PATH, with these parts for other systems. It is older than
-# our `rust-version`, so cargo needs --ignore-rust-version.
+# our `rust-version`, so cargo needs --ignore-rust-version, and a wrapper turns on the `features` that became stable since.
 use_rust() {
-  local version=1.96 folder said
+  local version=1.96 features=int_format_into folder said
   folder=$(cache_folder)/rust-$version-$1
   if [[ ! -e $folder/complete ]]; then
     have micromamba || fail 69 "skipped: micromamba is missing"
@@ -89,6 +89,12 @@ use_rust() {
     touch "$folder/complete"
   fi
   PATH=$folder/bin:$PATH
-  export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-target}/${folder##*/} CARGO_INCREMENTAL=0
+  export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-target}/${folder##*/} CARGO_INCREMENTAL=0 RUSTC_WRAPPER=$folder/with-features
+  cat >"$RUSTC_WRAPPER" <<END
+#!/bin/sh
+case \${CARGO_PKG_NAME:-} in leasehold*) RUSTC_BOOTSTRAP=1 exec "\$@" '-Zcrate-attr=feature($features)' -Aunused-features ;; esac
+exec "\$@"
+END
+  chmod +x "$RUSTC_WRAPPER"
   rustc --version
 }
