@@ -26,17 +26,17 @@ pub(crate) async fn start() -> Result<(), Box<dyn std::error::Error>> {
             _ = tokio::signal::ctrl_c() => {}
         }
         drop(stop); // the server accepts no more requests
-        tokio::time::sleep(Duration::from_secs(20)).await; // those in flight get this long
+        tokio::time::sleep(Duration::from_secs(crate::seconds())).await; // those in flight get this long
     };
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
     println!("listening on {}", listener.local_addr()?);
     let listener = listener.tap_io(|stream| drop(stream.set_nodelay(true)));
     Session::run(crate::url(), async |session| {
-        let server = axum::serve(listener, service(session))
+        let server = axum::serve(listener, service(session.clone()))
             .with_graceful_shutdown(async { stopped.await.unwrap_or_default() });
         tokio::select! {
             served = server => Ok(served?),
-            () = deadline => Ok(()),
+            () = deadline => Ok(session.shutdown(Duration::from_secs(5)).await?),
         }
     })
     .await

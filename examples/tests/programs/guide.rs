@@ -10,7 +10,7 @@ use tempfile::NamedTempFile;
 use crate::program::{Program, after, head, send, until_closed};
 
 /// The only differences between a page and the program that runs.
-const STAND_INS: [(&str, &str); 14] = [
+const STAND_INS: [(&str, &str); 15] = [
     ("async fn main", "pub(crate) async fn start"),
     ("fn main", "pub(crate) fn start"),
     ("\"redis://127.0.0.1/\"", "crate::url()"),
@@ -19,6 +19,7 @@ const STAND_INS: [(&str, &str); 14] = [
     ("127.0.0.1:8081", "127.0.0.1:0"),
     ("from_secs(25)", "from_secs(crate::seconds())"),
     ("from_millis(200)", "from_secs(crate::seconds())"), // a busy machine must not cause a refusal
+    ("from_secs(20)", "from_secs(crate::seconds())"),
     ("from_secs(15)", "from_secs(crate::seconds())"),
     ("from_secs(3600)", "from_secs(1)"),
     ("tokio::time::sleep(Duration::from_secs(2))", "crate::cancellable_work()"),
@@ -198,6 +199,17 @@ async fn web_service_answers_its_request_after_sigterm() {
     drop(work);
     assert!(head(&request).contains("200 ok"));
     service.finish().await;
+    assert_eq!(limit.usage().await.unwrap().used, 0);
+}
+
+#[tokio::test]
+async fn request_that_is_cut_at_the_deadline_leaves_no_permit() {
+    let server = Server::start();
+    let limit = Semaphore::new(&session(&server.url()).await, "tenant:a", 4).unwrap();
+    let (service, _work) = start("limits", &server, "2");
+    let _request = send(&service.line("listening on ").await, "GET /", "a");
+    service.line("the work begins").await;
+    service.stop(Signal::TERM).await;
     assert_eq!(limit.usage().await.unwrap().used, 0);
 }
 
