@@ -49,7 +49,7 @@ pub(crate) const MIN_WAIT: Duration = Duration::from_millis(1);
 ///   new ones.
 /// * A count gives up after about 2 seconds without Redis, and the latch then stays shut. Repeat the count, as below.
 ///
-/// **Use a new name for each run.** A latch that is still open from the last run ignores `arm`, and lets its waiters pass
+/// **Use a new name for each run.** A latch that is still open from the last run stays open, and lets its waiters pass
 /// before any job has run. A new name also needs no reset.
 ///
 /// # Examples
