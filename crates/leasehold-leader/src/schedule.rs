@@ -172,6 +172,7 @@ mod tests {
 
     const SECOND: u64 = 1000;
     const HOUR: u64 = 3600 * SECOND;
+    #[cfg(feature = "cron")]
     const DAY: u64 = 24 * HOUR;
 
     #[test]
