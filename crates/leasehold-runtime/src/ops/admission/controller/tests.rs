@@ -506,6 +506,22 @@ fn window_shrinks_while_cancellations_wait() {
 }
 
 #[test]
+fn window_that_gave_way_reopens_while_cancellations_wait() {
+    for (shows_load, expected) in [(false, MIN_WINDOW / 2), (true, SATURATED_WINDOW)] {
+        let mut rig = rig_with_full_window();
+        let slow = LatencySample { cancels_wait: true, ..late(Duration::from_millis(450)) };
+        for _ in 0..MAX_WINDOW {
+            rig.answer(rig.unanswered[0], Granted, LatencySample { pace: Pace::Saturated, ..slow });
+            rig.run_steps();
+        }
+        rig.controller.pause_ended();
+        rig.run_steps();
+        let excused = LatencySample { pace: Pace::Excused, shows_load, ..slow };
+        assert_eq!(rig.in_flight_after(|_| excused), expected);
+    }
+}
+
+#[test]
 fn window_closes_and_pauses_at_a_saturated_server() {
     let mut rig = rig_with_full_window();
     let saturated = LatencySample { pace: Pace::Saturated, ..late(Duration::from_millis(450)) };

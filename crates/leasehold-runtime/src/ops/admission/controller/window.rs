@@ -23,6 +23,9 @@ pub(super) const MAX_WINDOW: usize = 1024;
 /// Late replies shrink the window down to one batch. With less, a busy process could not keep a semaphore fully used.
 pub(super) const MIN_WINDOW: usize = 32;
 
+/// The window while cancellations have a backlog.
+const CANCELLING_WINDOW: usize = MIN_WINDOW / 2;
+
 /// The smallest window at a saturated server.
 pub(super) const SATURATED_WINDOW: usize = 1;
 
@@ -170,14 +173,15 @@ impl Window {
         let shrunk_to = |floor: usize| smaller.max(floor.min(self.size));
         let is_timely = sample.latency <= self.baseline + MAX_QUEUEING_DELAY;
         let gives_way = sample.pace == Pace::Saturated && !sample.was_blocked;
+        // Giving way was a mistake, and doubling would take seconds at a distant server.
+        let reopens = sample.pace == Pace::Excused && self.is_narrow() && !sample.shows_load;
         if gives_way {
             mark!("new work gave way");
             self.size = shrunk_to(SATURATED_WINDOW);
         } else if sample.cancels_wait {
             // New waiters would only queue behind dead ones.
-            self.size = shrunk_to(MIN_WINDOW / 2);
-        } else if sample.pace == Pace::Excused && self.is_narrow() && !sample.shows_load {
-            // Giving way was a mistake, and doubling would take seconds at a distant server.
+            self.size = if reopens { CANCELLING_WINDOW } else { shrunk_to(CANCELLING_WINDOW) };
+        } else if reopens {
             self.size = MAX_DIRECT_CALLS;
         } else if sample.pace == Pace::Steady && self.is_narrow() {
             // It doubles in each round trip, however distant the server seems.
