@@ -119,4 +119,9 @@ impl CallPermits {
     pub(crate) fn cancels_wait(&self, key: &[u8]) -> bool {
         self.cancels.is_exhausted(&self.topology.master_of(key))
     }
+
+    /// How many cancellations at the server of this key have a permit, or wait for one.
+    pub(crate) fn count_cancels(&self, key: &[u8]) -> usize {
+        self.cancels.callers(&self.topology.master_of(key))
+    }
 }

@@ -34,6 +34,12 @@ impl<K: Clone + Eq + Hash> CallLimits<K> {
         self.0.get(server).is_some_and(|semaphore| semaphore.available_permits() == 0)
     }
 
+    /// How many callers have permits for `server`, or wait for some.
+    pub(crate) fn callers(&self, server: &K) -> usize {
+        // Each has a reference, as have the map and this function.
+        self.0.get(server).map_or(0, |semaphore| Arc::strong_count(&semaphore) - 2)
+    }
+
     fn of(&self, server: &K) -> Arc<Semaphore> {
         self.0.get_or_insert_with(server, || Arc::new(Semaphore::new(MAX_CALLS_PER_SERVER)))
     }

@@ -4,6 +4,7 @@ mod latches;
 mod late_replies;
 mod light_sessions;
 mod other_causes;
+mod rising_delay;
 mod tls;
 
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};

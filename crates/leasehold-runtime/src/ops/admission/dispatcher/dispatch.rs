@@ -33,6 +33,10 @@ use crate::ops::wait::Wait;
 /// The call of a dropped future has timed out if the server answers nothing for this long.
 const MAX_SILENCE: Duration = Duration::from_millis(500);
 
+/// If a server that is slow for another cause grants a call at once, only a longer backlog of cancellations counts. Otherwise a
+/// narrow window would sustain itself there: the callers that it makes give up need cancellations too.
+const MAX_HARMLESS_CANCELS: usize = 1024;
+
 pub(super) struct Dispatch {
     pub(super) dispatcher: Arc<Dispatcher>,
     pub(super) id: Id,
@@ -100,7 +104,6 @@ impl Dispatch {
             () = given_up => None,
             never = self.report_delays(sent, &gaps) => match never {},
         };
-        let cancels_wait = core.permits.cancels_wait(self.call.spec().key());
         let (latency, local_wait) = (now().since(sent), sent.since(self.wait.began));
         let verdict = asked.as_ref().map_or(Verdict::Failed, |it| self.call.verdict(core, it));
         // A caller still accepts a grant in the grace period after its wait.
@@ -115,6 +118,13 @@ impl Dispatch {
                 server.pace(latency.min(server.recent_round_trip()))
             }
         };
+        let key = self.call.spec().key();
+        let shows_load = pace != Pace::Timely && server.is_busy();
+        let cancels_wait = match verdict == Verdict::Granted && pace == Pace::Excused && !shows_load
+        {
+            true => core.permits.count_cancels(key) > MAX_HARMLESS_CANCELS,
+            false => core.permits.cancels_wait(key),
+        };
         let blocked = gaps.total();
         // A flood of requests often makes the runtime late too. That must not hide a saturation.
         let is_server_slow =
@@ -126,7 +136,7 @@ impl Dispatch {
             futile_wait: is_futile.then_some(local_wait),
             cancels_wait,
             pace,
-            shows_load: pace != Pace::Timely && server.is_busy(),
+            shows_load,
             shows_standing_queue: server.has_standing_queue(),
         };
         self.answered(asked.as_ref(), verdict, sample, bounds(core, &server));
