@@ -5,7 +5,7 @@ use futures_util::stream::FuturesOrdered;
 use leasehold_runtime::LockOptions;
 use leasehold_tests::scenarios::{Kind, Rig, simulated};
 use leasehold_tests::units::{MS, SECOND};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 /// Asks for free locks for 24 s, and returns the share that is served in each second. A wait leaves 400 ms to spare.
 async fn shares_served(rig: &Rig, per_second: u32) -> Vec<f64> {
@@ -40,5 +40,32 @@ fn giving_way_by_mistake_does_not_sustain_itself() {
     simulated(&[Kind::Mutex], async |rig| {
         let shares = shares_served(rig, 200).await;
         assert!(overall(&shares) >= 0.9 && overall(&shares[8..]) >= 1.0, "{shares:?}");
+    });
+}
+
+/// The session can cancel about 100 grants a second there, so it must not get many more.
+#[test]
+fn cancellations_at_a_moved_server_have_a_bound() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let client = rig.client().await;
+        client.lock().acquire().await.release().await;
+        let (network, server) = rig.simulation();
+        network.set_round_trip(600 * MS);
+        let mut calls = Vec::new();
+        for second in 0..60 {
+            calls.push(server.calls());
+            for number in 0..300 {
+                let lock = client.lock_with(&format!("{second}/{number}"), LockOptions::default());
+                tokio::spawn(async move {
+                    drop(timeout(400 * MS, lock.acquire_within(5 * SECOND)).await);
+                });
+                sleep(3 * MS).await;
+            }
+        }
+        // Half of the calls are cancellations.
+        assert!(calls[59] - calls[29] < 30 * 250, "{calls:?}");
+        network.set_round_trip(MS);
+        sleep(5 * SECOND).await;
+        client.is_idle().await;
     });
 }
