@@ -43,11 +43,11 @@ pub const SESSIONS: [usize; 3] = [4, 16, 64];
 /// `BENCH_SATURATION_SECONDS`.
 const SHORT_SECONDS: usize = 8;
 
-/// The capacity is measured by doubling this rate until under half of it is served.
+/// The capacity is the most that is served while this rate is doubled, until it is four times that.
 const FIRST_RATE: f64 = 1000.0;
 
-/// With few sessions, the last version survives the largest load, and its rate varies widely. So the builds take turns.
-const GAIN_ROUNDS: usize = 5;
+/// The rate of mutexes varies widely from run to run, so the builds take turns this often.
+const ROUNDS: usize = 5;
 
 /// The loads beside another application: sessions, and requests per second. A whole core serves several times as many.
 const MODEST_LOADS: [(Kind, usize, f64); 5] = [
@@ -98,11 +98,11 @@ pub async fn measure(selection: Selection<'_>) -> Result<Table> {
 }
 
 async fn capacity(kind: Kind) -> Result<f64> {
-    let mut load = Load::new(kind, SESSIONS[0], FIRST_RATE, 6);
+    let (mut load, mut best) = (Load::new(kind, SESSIONS[0], FIRST_RATE, 6), 1.0_f64);
     loop {
-        let served = run(Build::Tree, load).await?.steady_rate();
-        if served < load.rate / 2.0 {
-            return Ok(served.max(1.0));
+        best = best.max(run(Build::Tree, load).await?.steady_rate());
+        if load.rate >= 4.0 * best {
+            return Ok(best);
         }
         load.rate *= 2.0;
     }
@@ -116,7 +116,8 @@ async fn sweep(table: &mut Table, full: Load, compares: bool) -> Result<()> {
         eprintln!("{ours}: {column}");
         let is_excess = factor > 1.0;
         let seconds = if is_excess { 2 * SHORT_SECONDS } else { SHORT_SECONDS };
-        let load = Load { rate: full.rate * factor, seconds, ..full };
+        // A larger fleet can be served more than the measured capacity.
+        let load = Load { rate: full.rate.max(best) * factor, seconds, ..full };
         let calm_rate = (factor > 2.0).then_some(full.rate / 4.0);
         let seconds = if calm_rate.is_some() { full.seconds } else { seconds };
         let outcome = run(Build::Tree, Load { seconds, calm_rate, ..load }).await?;
@@ -149,7 +150,7 @@ async fn sweep(table: &mut Table, full: Load, compares: bool) -> Result<()> {
 }
 
 async fn measure_gain(table: &mut Table, place: [&str; 3], load: Load) -> Result<()> {
-    for _ in 0..GAIN_ROUNDS {
+    for _ in 0..ROUNDS {
         let served = run(Build::Tree, load).await?.steady_rate();
         let before = run(Build::LastRelease, load).await?.steady_rate();
         table.add_quotient(place, served / before.max(1.0));
@@ -158,11 +159,12 @@ async fn measure_gain(table: &mut Table, place: [&str; 3], load: Load) -> Result
 }
 
 async fn beside_neighbours(table: &mut Table, row: &str, load: Load) -> Result<()> {
-    for neighbour in Neighbour::ALL {
-        eprintln!("{row}: {}", neighbour.name());
+    let rounds = if load.kind == Kind::Mutex { ROUNDS } else { 1 };
+    for neighbour in Neighbour::ALL.repeat(rounds) {
         let load = Load { neighbour: Some(neighbour), ..load };
         let served = run(Build::Tree, load).await?.mean_rate();
         let before = run(Build::LastRelease, load).await?.mean_rate();
+        eprintln!("{row}, {}: {served:.0} against {before:.0}", neighbour.name());
         table.add_quotient([BESIDE, row, neighbour.name()], served / before.max(1.0));
     }
     Ok(())
