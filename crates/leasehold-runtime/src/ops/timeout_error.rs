@@ -5,7 +5,6 @@
 //! a server that was saturated a short while ago.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::wait::Wait;
 use crate::backend::ServerHealth;
@@ -19,9 +18,9 @@ use crate::tokio_quirks::reply_lag;
 /// no call, pass [`BackendError::timed_out`].
 ///
 /// A waiting acquire has merely timed out, unless its master has left all calls of the session unanswered for half of
-/// the wait, or half of the response timeout if that is shorter. After a saturation, it takes a whole response timeout. Any `error` other than a timeout or a grace, such as a refused
-/// connection, is kept. An acquire that doesn't queue always gets `Backend`. So does `enqueue`, which does not call
-/// this function.
+/// the wait, or half of the response timeout if that is shorter. A slow server gets one and a half round trips, and one
+/// that was saturated a whole response timeout. Any `error` other than a timeout or a grace, such as a refused connection,
+/// is kept. An acquire that doesn't queue always gets `Backend`. So does `enqueue`, which does not call this function.
 pub(crate) fn unanswered(
     core: &Core,
     spec: &Spec,
@@ -78,8 +77,12 @@ fn is_silent(core: &Core, spec: &Spec, wait: Wait) -> bool {
     let response = core.settings.timeouts.response;
     let half = wait.until.since(wait.began).min(response) / 2;
     let half = if master.is_strained() { response } else { half };
-    let lag = if master.refuses() { Duration::ZERO } else { reply_lag(wait.until) };
-    master.silence() >= (half + lag).min(response)
+    // A narrow window sends its calls together, so a healthy server can be silent for a whole round trip.
+    let tolerated = match master.refuses() {
+        true => half,
+        false => half.max(master.recent_round_trip() * 3 / 2) + reply_lag(wait.until),
+    };
+    master.silence() >= tolerated.min(response)
 }
 
 /// The health of a lock's master.

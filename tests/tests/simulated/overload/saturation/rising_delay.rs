@@ -2,13 +2,13 @@
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
-use leasehold_runtime::LockOptions;
+use leasehold_runtime::{AcquireError, LockOptions};
 use leasehold_tests::scenarios::{Kind, Rig, simulated};
 use leasehold_tests::units::{MS, SECOND};
 use tokio::time::{sleep, timeout};
 
-/// Asks for free locks for 24 s, and returns the share that is served in each second. A wait leaves 400 ms to spare.
-async fn shares_served(rig: &Rig, per_second: u32) -> Vec<f64> {
+/// Asks for free locks for 24 s. A wait leaves 400 ms to spare.
+async fn outcomes(rig: &Rig, per_second: u32) -> Vec<Result<(), AcquireError>> {
     let (client, network) = (rig.client().await, rig.simulation().0);
     client.lock().acquire().await.release().await;
     let delays = async {
@@ -20,12 +20,18 @@ async fn shares_served(rig: &Rig, per_second: u32) -> Vec<f64> {
     let request = async |number: u32| {
         sleep(SECOND * number / per_second).await;
         let lock = client.lock_with(&number.to_string(), LockOptions::default());
-        tokio::spawn(async move { lock.acquire_within(SECOND).await.is_ok() }).await.unwrap()
+        tokio::spawn(async move { lock.acquire_within(SECOND).await.map(drop) }).await.unwrap()
     };
     let requests: FuturesOrdered<_> = (0..24 * per_second).map(request).collect();
-    let ((), served) = tokio::join!(delays, requests.collect::<Vec<_>>());
+    let ((), outcomes) = tokio::join!(delays, requests.collect::<Vec<_>>());
     network.set_round_trip(MS);
     client.is_idle().await;
+    outcomes
+}
+
+/// The share that is served in each second.
+async fn shares_served(rig: &Rig, per_second: u32) -> Vec<f64> {
+    let served = Vec::from_iter(outcomes(rig, per_second).await.iter().map(Result::is_ok));
     let share = |it: &[bool]| it.iter().filter(|it| **it).count() as f64 / it.len() as f64;
     served.chunks(per_second as usize).map(share).collect()
 }
@@ -66,6 +72,39 @@ fn cancellations_at_a_moved_server_have_a_bound() {
         assert!(calls[59] - calls[29] < 30 * 250, "{calls:?}");
         network.set_round_trip(MS);
         sleep(5 * SECOND).await;
+        client.is_idle().await;
+    });
+}
+
+/// A narrow window sends its calls together, so the server is silent for more than half of a wait.
+#[test]
+fn long_round_trip_is_no_outage() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let outcomes = outcomes(rig, 400).await;
+        let errors = Vec::from_iter(outcomes.iter().filter_map(|it| it.as_ref().err()));
+        let outages = errors.iter().filter(|it| !matches!(it, AcquireError::TimedOut { .. }));
+        assert_eq!((errors.is_empty(), outages.count()), (false, 0));
+    });
+}
+
+#[test]
+fn silence_is_an_outage_at_any_distance() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let (client, (network, server)) = (rig.client().await, rig.simulation());
+        for (round_trip, wait) in [(600 * MS, SECOND), (MS, 300 * MS)] {
+            network.set_round_trip(round_trip);
+            for _ in 0..3 {
+                client.lock().acquire().await.release().await;
+                sleep(SECOND).await;
+            }
+            server.freeze(3 * SECOND);
+            let error = client.lock().acquire_within(wait).await.err();
+            assert!(
+                matches!(error, Some(AcquireError::Backend { .. })),
+                "{round_trip:?}: {error:?}"
+            );
+            sleep(30 * SECOND).await;
+        }
         client.is_idle().await;
     });
 }
