@@ -19,7 +19,7 @@
 //! only a part. While cancellations pile up, the window shrinks further, to half of its usual minimum. At a saturated
 //! server it shrinks to [`SATURATED_WINDOW`], and the fast path closes. If there are few local queues and one is long, each still
 //! gets one call at a time. So a free lock doesn't wait behind an overloaded one. If the server is slow for another cause than its
-//! load, a call that is granted at once narrows the window only beside a long backlog of cancellations.
+//! load, a call that is granted at once ignores all but a long backlog of cancellations.
 //!
 //! If [`FAILURE_THRESHOLD`] acquires of a class fail within an [`OBSERVATION_INTERVAL`], the class *coalesces*: all of
 //! its acquires join the local queue, and one call serves several of them (`class.rs`). One of two limits applies then:
