@@ -99,7 +99,8 @@ impl<'a> Crowd<'a> {
         });
     }
 
-    /// Waits until all waiters have their old places in the queues, and are subscribed to messages of the new master.
+    /// Waits until all waiters have their old places in the queues, and all four sessions are subscribed to messages of the new
+    /// master. Until then, the holder's session may still write to the old one.
     pub(crate) async fn wait_until_restored(&self) {
         let is_restored = async || {
             let master = self.topology.master_of(&self.lines[0].queue).await;
@@ -119,7 +120,7 @@ impl<'a> Crowd<'a> {
                     return false;
                 }
             }
-            true
+            inboxes.iter().filter(|it| it.contains(":inbox:")).count() >= 4
         };
         eventually(3 * TIMEOUT, "all queues have their old order", is_restored).await;
     }
