@@ -5,6 +5,9 @@
 //!
 //! A release may also report a loss if, during its hold, a new master has ended its grace and was then replaced by another.
 //!
+//! Sessions don't greet a node of a cluster that has no slots. So a holder may miss a restart just after that node *joins* the
+//! masters, and it may have missed earlier ones.
+//!
 //! A grace itself excuses the same as an outage that ends no holds.
 
 use std::collections::BTreeMap;
@@ -23,6 +26,9 @@ const LONGEST_MS: u128 = 10_000;
 
 /// A session ends a grace that has held its calls back for a little more than this, even if that costs holders their locks.
 const PATIENCE: Duration = Duration::from_secs(9);
+
+/// A holder has greeted a master this long after it has joined.
+const DISCOVERY: Duration = Duration::from_millis(2500);
 
 /// Each node of a simulated cluster has one of these. The last is that of a node with only the lock's slot.
 static MARKERS: LazyLock<Vec<Vec<u8>>> = LazyLock::new(|| {
@@ -49,6 +55,8 @@ pub(super) struct Grace {
     opened: BTreeMap<Vec<u8>, Option<Instant>>,
     /// When the latest part of a restart or a failover began.
     changed_at: Option<Instant>,
+    /// The node that has last got its first slot, and when it did or will have at the latest.
+    joined: Option<(String, Instant)>,
     /// The holds that new masters have forgotten, by their ids.
     forgotten: BTreeMap<String, Forgotten>,
 }
@@ -96,11 +104,12 @@ impl State {
     }
 
     /// Whether a new master has granted locks since this request began, and was replaced in turn. A session that has missed
-    /// it can't rule out a rival, even if the next master has its hold.
+    /// it can't rule out a rival, even if the next master has its hold. If a node has joined meanwhile, earlier masters count too.
     pub(super) fn may_have_missed_a_master(&self, label: &str) -> bool {
-        let Grace { opened, changed_at, .. } = &self.grace;
+        let Grace { opened, changed_at, joined, .. } = &self.grace;
         let began = self.excuses.began(label);
-        opened.values().any(|at| at.is_some() && began <= *at && at <= changed_at)
+        let saw_a_join = joined.as_ref().is_some_and(|(_, at)| began <= Some(*at));
+        opened.values().any(|at| at.is_some() && (began <= *at || saw_a_join) && at <= changed_at)
     }
 
     /// Whether a session may still keep its calls from serving the queue. It learns of the end with its next greeting.
@@ -124,6 +133,21 @@ impl Checker {
         drop(state);
         fault();
         self.state.lock().grace.is_new_master = false;
+    }
+
+    /// A node without slots has got one by this time.
+    pub(crate) fn master_joins(&self, host: &str, at: Instant) {
+        self.state.lock().grace.joined = Some((host.to_owned(), at));
+    }
+
+    /// Holders miss this restart if the node has only just joined.
+    pub(crate) fn has_restarted(&self, host: &str) {
+        let (grace, now) = (&mut self.state.lock().grace, Instant::now());
+        if grace.joined.as_ref().is_some_and(|(joined, at)| joined == host && now < *at + DISCOVERY)
+        {
+            grace.spoiled_at = Some(now);
+            grace.forgotten.values_mut().for_each(|it| it.is_protected = false);
+        }
     }
 
     /// A client takes another server for its master, and tells it of a past that is not its own.

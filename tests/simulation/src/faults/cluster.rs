@@ -27,8 +27,15 @@ impl Faults {
         let pauses = [(); 4].map(|()| self.part_of(span / 4));
         let has_two_keys = matches!(world.primitive, Primitive::RwLock | Primitive::Semaphore);
         let reach = if has_two_keys { Reach::Everybody } else { Reach::Calls };
+        let joins = !cluster.has_slots(&target);
+        if joins {
+            world.checker.master_joins(&to, Instant::now() + span);
+        }
         self.relocate(reach, span, async move {
             world.cluster().expect("it is a cluster").move_slot(slot, &target, pauses).await;
+            if joins {
+                world.checker.master_joins(&to, Instant::now());
+            }
             log!(world, "all nodes know that {to} has slot {slot}");
         });
     }

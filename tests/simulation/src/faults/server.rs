@@ -156,6 +156,7 @@ fn restart(world: &World, span: Duration, loses_data: bool) {
             world.upset(|| world.server.clear());
         }
     });
+    world.checker.has_restarted(&world.server.host());
 }
 
 /// The key may belong to any lock. Its eviction begins a new history.

@@ -112,6 +112,11 @@ impl Cluster {
         self.nodes.iter().find(|node| node.host() == slots.owner(slot)).expect("a node has it")
     }
 
+    pub(crate) fn has_slots(&self, node: &Server) -> bool {
+        let (slots, host) = (self.slots.lock(), node.host());
+        (0..16_384).any(|slot| slots.owner(slot) == host)
+    }
+
     /// The node that a slot is moving to, if one is moving.
     pub(crate) fn target(&self) -> Option<Server> {
         self.target.lock().clone()
