@@ -3,6 +3,7 @@
 mod addresses;
 mod discovery;
 mod failovers;
+mod new_masters;
 
 use leasehold_mutex::{AcquireError, Mutex, Session, SessionBuilder};
 use leasehold_simulation::{Network, Process, simulate};

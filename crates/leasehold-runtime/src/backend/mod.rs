@@ -78,7 +78,7 @@ pub(crate) use router::{Router, key_of, twice};
 pub(crate) use saturation::{DelayCause, MAX_HARMLESS_DELAY, Pace};
 pub(crate) use script::Step;
 pub(crate) use shards::Shards;
-pub(crate) use slots::{CLUSTER_SLOTS, claims_slot, has_unnamed_node};
+pub(crate) use slots::{CLUSTER_SLOTS, claims_slot, count_masters, has_unnamed_node};
 pub(crate) use subscription::{Subscription, SubscriptionEvent};
 pub(crate) use topology::Topology;
 pub(crate) use usage::{SPACING, Usage};

@@ -74,6 +74,8 @@ pub(crate) struct Shards {
     /// The masters for which the worker has something to do.
     unattended: Mutex<Vec<Address>>,
     pub(crate) need_attention: Notify,
+    /// When the worker last asked a master whether others have joined.
+    pub(crate) surveyed: AtomicMoment,
 }
 
 impl Shards {
@@ -85,6 +87,7 @@ impl Shards {
             holds_back_until: AtomicMoment::new(Moment::FIRST),
             unattended: Mutex::default(),
             need_attention: Notify::new(),
+            surveyed: AtomicMoment::new(now()),
         }
     }
 

@@ -34,6 +34,10 @@ impl Slots {
         if self.0.is_empty() { Self::all_at(Address::default()).0 } else { self.0 }
     }
 
+    pub(super) fn count_ranges(&self) -> usize {
+        self.0.len()
+    }
+
     pub(super) fn ranges_of(&self, master: &Address) -> Vec<RangeInclusive<u16>> {
         self.0.iter().filter(|(_, it)| it == master).map(|(slots, _)| slots.clone()).collect()
     }
@@ -130,6 +134,11 @@ pub(super) fn read_map(reply: &Reply, source: &Address) -> Option<Vec<ClusterNod
 /// Whether `source` names itself as the master of a slot, in its reply to `CLUSTER SLOTS`.
 pub(crate) fn claims_slot(reply: &Reply, source: &Address, slot: u16) -> bool {
     read_map(reply, source).is_some_and(|map| Slots::of(&map).master_of(slot) == *source)
+}
+
+/// How many masters have slots in the reply of `source` to `CLUSTER SLOTS`.
+pub(crate) fn count_masters(reply: &Reply, source: &Address) -> usize {
+    Slots::of(&read_map(reply, source).unwrap_or_default()).masters().len()
 }
 
 /// Whether a reply to `CLUSTER SLOTS` lists a node as `?`: it should announce a host name, and has none.

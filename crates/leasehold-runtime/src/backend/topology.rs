@@ -320,6 +320,10 @@ impl Topology {
         self.state.lock().slots.unassigned()
     }
 
+    pub(crate) fn count_ranges(&self) -> usize {
+        self.state.lock().slots.count_ranges()
+    }
+
     pub(crate) fn masters(&self) -> Vec<Address> {
         self.state.lock().slots.masters()
     }

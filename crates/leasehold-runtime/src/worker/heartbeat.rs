@@ -10,11 +10,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join4;
+use futures_util::future::join5;
 use tokio::time::sleep;
 
 use super::master::{INTERVAL, INTERVAL_WITHOUT_MESSAGES, Master};
-use super::{facts, load, several_masters};
+use super::{facts, load, new_masters, several_masters};
 use crate::backend::Address;
 use crate::clock::{Moment, now, sleep_until};
 use crate::error::BackendErrorKind;
@@ -26,10 +26,11 @@ const INTERVAL_WITHOUT_HOLDS: Duration = Duration::from_secs(15);
 pub(super) async fn keep(core: Arc<Core>, server: Address) {
     let health = core.topology.health(&server);
     let master = Master { core: &core, server: &server, incarnation: &health.incarnation };
-    join4(
+    join5(
         beat(master),
         facts::keep(master),
         several_masters::watch(master),
+        new_masters::watch(master),
         load::watch(master, &health),
     )
     .await;

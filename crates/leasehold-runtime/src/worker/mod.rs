@@ -18,6 +18,7 @@
 //! | probe an inbox, and reopen it | every 15 s, or when messages seem to be missing | background, inbox | `worker/inbox.rs` |
 //! | release uncollected grants | a turn after a grant | background | `worker/grants.rs` |
 //! | greet a master | every second while the session holds a lock there (250 ms if it polls), else every 15 s | background | `worker/heartbeat.rs` |
+//! | look for masters that have joined | every 2 s while the session holds a lock in a cluster | background | `worker/new_masters.rs` |
 //! | read a master's facts | every 15 s; every second while it can evict, or a job queue is in use | background | `worker/facts.rs` |
 //! | ask why a master is slow | several slow replies | background | `worker/load.rs` |
 //! | reclaim holds, and await the end of a grace | a greeting shows a new master | background | `worker/grace.rs`, `worker/reclaim.rs`, `worker/waiver.rs` |
@@ -59,6 +60,7 @@ mod inboxes;
 mod load;
 mod looks;
 mod master;
+mod new_masters;
 mod opening;
 mod outages;
 mod polling;
