@@ -1,7 +1,7 @@
 //! Lets a holder find a master that joins its cluster, in time for a grace there (I30).
 //!
 //! No call leads it there until it renews, and periodic lookups are too rare. They also discard a connection that stalls. So the
-//! masters with holds take turns to send their slot map, over the connections that the heartbeat watches.
+//! session asks one master at which it has a hold for the slot map, over the connection that the heartbeat watches.
 
 use std::time::Duration;
 
