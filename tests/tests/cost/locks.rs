@@ -50,8 +50,9 @@ impl Work {
     /// Leaves out checks, renewals and heartbeats, because their number depends on how long the test takes.
     async fn recorded(monitor: &Monitor, server: &Server) -> Self {
         let scripts = leasehold_lua::scripts().into_iter();
+        let verbs = ["check", "renew", "greet"];
         let periodic: Vec<_> = scripts
-            .filter(|script| ["check", "renew"].iter().any(|verb| script.name().ends_with(verb)))
+            .filter(|script| verbs.iter().any(|verb| script.name().ends_with(verb)))
             .chain([leasehold_lua::trial::probe(&keys("any"), b"", "").script])
             .map(|script| redis::Script::new(script.source()).get_hash().to_owned())
             .collect();
