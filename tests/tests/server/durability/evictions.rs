@@ -2,7 +2,9 @@
 
 use futures_util::future::join_all;
 use leasehold::{AcquireError, FairLock, MultiLock, Semaphore};
+use leasehold_tests::observe::Monitor;
 use leasehold_tests::scenarios::Kind;
+use leasehold_tests::scene::hash_of;
 use leasehold_tower::PermitLayer;
 use tower::{Layer, ServiceExt, service_fn};
 
@@ -86,12 +88,12 @@ async fn refused_pushes_cause_no_storm_of_renewals() {
     let (session, _) = open(&server.url()).await;
     let _guard = mutex(&session, "a", LockOptions::default()).acquire().await.unwrap();
     let began = std::time::Instant::now();
-    server.reset_stats().await;
+    let monitor = Monitor::of(&server);
     for number in 0..400 {
         run_command(&server, &["SETRANGE", &format!("cache {number}"), "100000", "x"]).await;
         assert!(queue(&session).push("a", "").await.is_err());
     }
-    let renewals = server.command_calls().await.of(&["evalsha"]);
+    let renewals = monitor.count(&server, &hash_of("renew")).await as u64;
     assert!((1..=began.elapsed().as_secs() + 2).contains(&renewals), "{renewals}");
 }
 
