@@ -76,6 +76,29 @@ fn cancellations_at_a_moved_server_have_a_bound() {
     });
 }
 
+/// The timely replies to patient callers keep the window wide. Without a bound, the cancellations would go on for a whole lease.
+#[test]
+fn cancellations_beside_patient_callers_have_a_bound() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let client = rig.client().await;
+        client.lock().acquire().await.release().await;
+        let (network, server) = rig.simulation();
+        network.set_round_trip(600 * MS);
+        for number in 1..=60_000 {
+            let lock = client.lock_with(&number.to_string(), LockOptions::default());
+            let patience = if number % 2 == 0 { 400 * MS } else { 100 * SECOND };
+            tokio::spawn(async move {
+                drop(timeout(patience, lock.acquire_within(5 * SECOND)).await);
+            });
+            sleep(MS).await;
+        }
+        sleep(18 * SECOND).await;
+        let before = server.calls();
+        client.is_idle().await;
+        assert!(server.calls() - before < 10, "{}", server.calls() - before);
+    });
+}
+
 /// A narrow window sends its calls together, so the server is silent for more than half of a wait.
 #[test]
 fn long_round_trip_is_no_outage() {
