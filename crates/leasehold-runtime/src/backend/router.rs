@@ -8,6 +8,7 @@
 //! "not held" may be the reply to a duplicate of a successful release (I7). With retries turned off, it does not follow
 //! migrating slots. The Sentinel client cannot use the certificates of a client that the user has built.
 
+mod commands;
 mod lookup;
 mod successor;
 mod vote;
@@ -20,17 +21,15 @@ use leasehold_lua::grace::Effect;
 use leasehold_lua::{Call, Reply, fair};
 use rustc_hash::FxHashMap;
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::timeout;
 
 use super::address::Address;
-use super::connect::{Timeouts, not_connected_in_time};
+use super::connect::Timeouts;
 use super::connection_id::ConnectionId;
 use super::failure::{Failure, Redirect};
 use super::greeting::Target;
 use super::node::Node;
 use super::script::Step;
 use super::slow_handshakes::EXTENDED_TIMEOUT;
-use super::subscription::{Receive, Subscription, SubscriptionEvent};
 use super::topology::Topology;
 use crate::clock::{Moment, now};
 use crate::error::Cause;
@@ -49,8 +48,12 @@ pub(crate) struct Router {
     timeouts: Timeouts,
     nodes: Arc<Mutex<Nodes>>,
     observes_grace: bool,
-    is_background: bool,
+    /// `None` unless this is the worker's router.
+    is_watched: Option<IsWatched>,
 }
+
+/// Whether the heartbeat watches the connection to a server, and replaces it if it is dead.
+type IsWatched = Arc<dyn Fn(&Address) -> bool + Send + Sync>;
 
 /// Each server's node, and whether that node may combine the calls of different locks in one script.
 type Nodes = FxHashMap<Address, (Arc<Node>, bool)>;
@@ -62,7 +65,7 @@ impl Router {
             timeouts,
             nodes: Arc::default(),
             observes_grace: true,
-            is_background: false,
+            is_watched: None,
         }
     }
 
@@ -72,8 +75,11 @@ impl Router {
     }
 
     /// For the worker's calls (`cork.rs`).
-    pub(crate) fn in_background(self) -> Self {
-        Self { is_background: true, ..self }
+    pub(crate) fn in_background(
+        self,
+        is_watched: impl Fn(&Address) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        Self { is_watched: Some(Arc::new(is_watched)), ..self }
     }
 
     /// Connects to a server, if there is no connection yet. Tries again after a timeout, which one lost packet can cause.
@@ -115,16 +121,6 @@ impl Router {
     /// Whether the connection to a server is open. Begins to open one if there is none.
     pub(crate) fn is_connected(&self, server: &Address) -> bool {
         self.node(server).is_ok_and(|node| node.is_connected())
-    }
-
-    /// Repeats the greeting of a master. A failure may mean that there is another one by now.
-    pub(crate) async fn greet(&self, server: &Address, within: Duration) -> Result<(), Failure> {
-        let greet = || self.at(server, |node| async move { node.greet(within).await });
-        let greeted = twice(greet).await;
-        if greeted.as_ref().is_err_and(Failure::is_transient) && !self.topology.is_one_server() {
-            self.topology.doubt();
-        }
-        greeted
     }
 
     /// Like [`call`](Self::call), but without boxing or cloning, for the hot path. `at` is the current time. In a grace, the
@@ -246,34 +242,6 @@ impl Router {
         node.renewals.clone().acquire_owned().await.ok()
     }
 
-    /// Sends a command that is not a script, and that may run [`twice`]. Takes one round trip.
-    pub(crate) async fn command(
-        &self,
-        server: &Address,
-        words: &[&[u8]],
-    ) -> Result<Reply, Failure> {
-        self.command_within(server, words, self.timeouts.response).await
-    }
-
-    /// The same with another timeout.
-    pub(crate) async fn command_within(
-        &self,
-        server: &Address,
-        words: &[&[u8]],
-        within: Duration,
-    ) -> Result<Reply, Failure> {
-        twice(|| self.at(server, |node| async move { node.command(words, within).await })).await
-    }
-
-    /// Sends a [`command`](Self::command) of a lookup, which has only a connect timeout for connecting and the reply.
-    async fn query(&self, server: &Address, words: &[&[u8]]) -> Result<Reply, Failure> {
-        let reply = timeout(self.timeouts.connect, self.command(server, words)).await;
-        reply.unwrap_or_else(|_| {
-            let endpoint = self.topology.connection_info(server).ok_or_else(unknown_master)?;
-            Err(not_connected_in_time(&endpoint))
-        })
-    }
-
     /// Whether TLS handshakes with this master get enough time to outlast [a storm](super::slow_handshakes).
     pub(crate) fn awaits_slow_handshakes(&self, server: &Address) -> bool {
         let endpoint =
@@ -285,39 +253,6 @@ impl Router {
     pub(crate) fn awaits_any_slow_handshake(&self) -> bool {
         let servers = Vec::from_iter(self.nodes.lock().keys().cloned());
         servers.iter().any(|server| self.awaits_slow_handshakes(server))
-    }
-
-    /// Publishes a message, and returns how many subscribers have received it from this server. Takes one round trip.
-    pub(crate) async fn publish(
-        &self,
-        server: &Address,
-        channel: &[u8],
-        message: &str,
-    ) -> Result<i64, Failure> {
-        let published = self.command(server, &[b"PUBLISH", channel, message.as_bytes()]).await;
-        match published.map_err(Failure::of_pubsub)? {
-            Reply::Int(receivers) => Ok(receivers),
-            Reply::Nil | Reply::Bytes(_) | Reply::List(_) => Ok(0),
-        }
-    }
-
-    /// Subscribes to a channel. See [`Subscription::open`].
-    pub(crate) async fn subscribe(
-        &self,
-        server: &Address,
-        channel: &[u8],
-        receive: impl Fn(SubscriptionEvent) + Send + Sync + 'static,
-    ) -> Result<Subscription, Failure> {
-        let receive: Receive = Arc::new(receive);
-        let open = |_| {
-            let info = self.topology.connection_info(server);
-            let receive = receive.clone();
-            async move {
-                let info = info.ok_or_else(unknown_master)?;
-                Subscription::open(&info, channel, self.timeouts, receive).await
-            }
-        };
-        Box::pin(self.at(server, open)).await
     }
 
     /// Sends calls to a server, and waits there until `replicas` replicas have their effects, or `wait_ms` are over.
@@ -458,7 +393,7 @@ impl Router {
             topology,
             server: server.clone(),
             observes_grace,
-            is_background: self.is_background,
+            is_background: self.is_watched.is_some(),
         }
     }
 

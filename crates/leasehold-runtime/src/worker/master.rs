@@ -1,15 +1,13 @@
-//! The worker's greetings and commands to one master, over the connection that also renews its holds.
+//! The worker's greetings to one master, over the connection that also renews its holds.
 //!
 //! A late reply may only mean that the server stalls. So an overdue heartbeat is *hedged* over a second connection, and keeps
 //! the first. Renewals then don't depend on new connections, which the server may refuse, or be too busy for.
 
 use std::time::Duration;
 
-use leasehold_lua::Reply;
 use tokio::time::sleep;
 
 use crate::backend::{Address, Failure, Incarnation, Router};
-use crate::clock::{now, sleep_until};
 use crate::handle::Core;
 
 /// The heartbeat's interval for a session with a hold at the master. Its reply is overdue no sooner.
@@ -43,27 +41,6 @@ impl Master<'_> {
             biased;
             greeted = self.core.background.greet(self.server, TIMEOUT) => greeted,
             () = self.hedge() => Ok(()), // Dropping the greeting discards its silent connection.
-        }
-    }
-
-    /// Sends a command. While the heartbeat watches the connection, a stall of the server must not discard that.
-    pub(super) async fn command(&self, words: &[&[u8]]) -> Result<Reply, Failure> {
-        let Self { core, server, incarnation } = *self;
-        let is_watched = || core.topology.shards.have_grace() && self.has_hold();
-        if !is_watched() {
-            return core.background.command(server, words).await;
-        }
-        let overdue = now().plus(core.settings.timeouts.response);
-        let overtaken = async {
-            sleep_until(overdue).await;
-            while is_watched() && incarnation.last_greeted() < overdue {
-                sleep(INTERVAL).await;
-            }
-        };
-        tokio::select! {
-            biased;
-            reply = core.background.command_within(server, words, TIMEOUT) => reply,
-            () = overtaken => Err(Failure::timed_out()),
         }
     }
 

@@ -1,6 +1,7 @@
 //! A cluster grows, and a node that no session knows gets the slot of a held lock.
 
-use leasehold_simulation::Cluster;
+use leasehold_mutex::SessionBuilder;
+use leasehold_simulation::{Cluster, Replicated, Server};
 use leasehold_tests::units::{MINUTE, MS, SECOND};
 use tokio::time::sleep;
 
@@ -45,7 +46,20 @@ fn only_holders_read_the_slot_map_often() {
     });
 }
 
-/// A lookup would give up after a second. The stalls begin at different times between two reads of the map.
+/// A stall makes the session look for another master. Those lookups give up after a second.
+async fn keeps_its_connections(builder: SessionBuilder, master: &Server, quarters: u32) {
+    let (session, _) = open(builder).await;
+    let guard = lock(&session).acquire().await.unwrap();
+    sleep(2 * SECOND + 250 * MS * quarters).await;
+    let before = master.connections();
+    master.refuse_connections(MINUTE);
+    master.freeze(3 * SECOND);
+    sleep(MINUTE).await;
+    assert_eq!(master.connections(), before, "after {quarters} quarters");
+    guard.release().await.unwrap();
+}
+
+/// The stalls begin at different times between two reads of the map.
 #[test]
 fn overdue_slot_map_costs_a_holder_no_connection() {
     play(async |network| {
@@ -53,15 +67,18 @@ fn overdue_slot_map_costs_a_holder_no_connection() {
             let cluster = Cluster::start(network, &format!("node{quarters}"), 3, 1);
             let seed = &cluster.nodes()[0];
             cluster.move_slot(SLOT, seed, [MS; 4]).await;
-            let (session, _) = open(cluster.session()).await;
-            let guard = lock(&session).acquire().await.unwrap();
-            sleep(2 * SECOND + 250 * MS * quarters).await;
-            let before = seed.connections();
-            seed.refuse_connections(MINUTE);
-            seed.freeze(1500 * MS);
-            sleep(5 * SECOND).await;
-            assert_eq!(seed.connections(), before, "after {quarters} quarters");
-            guard.release().await.unwrap();
+            keeps_its_connections(cluster.session(), seed, quarters).await;
+        }
+    });
+}
+
+#[test]
+fn overdue_lookup_with_sentinels_costs_a_holder_no_connection() {
+    play(async |network| {
+        for quarters in 0..8 {
+            let group =
+                Replicated::start_with_prefix(network, &format!("group{quarters}"), 1, 2, 3);
+            keeps_its_connections(group.session(0), &group.primary(), quarters).await;
         }
     });
 }
