@@ -2,6 +2,7 @@
 
 mod costs;
 mod losses;
+mod stalls;
 
 use std::time::Duration;
 

@@ -11,7 +11,7 @@ use leasehold_tests::scene::EventLog;
 
 /// The second of three shards has this lock.
 const LOCK: &str = "lock";
-const SLOT: u16 = 8_718;
+pub(crate) const SLOT: u16 = 8_718;
 
 /// Runs a scenario with several seeds, because the order of lookups depends on timing.
 pub(crate) fn play(scenario: impl AsyncFn(&Network) + Copy + Send + Sync + 'static) {

@@ -334,6 +334,12 @@ impl OpenConnection {
         now().since(self.silence.lock().since) >= self.silence_timeout(server)
     }
 
+    /// The same if a request is in flight.
+    pub(super) fn is_overdue(&self, server: &ServerHealth) -> bool {
+        let awaits_reply = self.silence.lock().awaits_reply;
+        awaits_reply && self.is_silent(server)
+    }
+
     fn silence_timeout(&self, server: &ServerHealth) -> Duration {
         let most = if server.is_loaded() { LOADED_SILENCE_TIMEOUT } else { Duration::ZERO };
         self.silence_timeout.max(most.min(server.recent_round_trip() * SILENCE_PER_ROUND_TRIP))

@@ -51,14 +51,16 @@ impl Master<'_> {
         let overdue = (incarnation.round_trip() * OVERDUE_FACTOR).clamp(INTERVAL, TIMEOUT);
         sleep(overdue).await;
         let second = Router::new(&core.topology, core.settings.timeouts);
-        while incarnation.last_greeted() == before {
+        // Where the marker is refused, a greeting leaves no trace in the incarnation.
+        let mut is_greeted = false;
+        while !is_greeted && incarnation.last_greeted() == before {
             let pause = sleep(INTERVAL_WITHOUT_MESSAGES);
             // A connection that is still opening needs no rival.
             if self.has_hold() && core.background.is_connected(server) {
                 if !core.topology.is_one_server() {
                     core.topology.doubt();
                 }
-                drop(second.greet(server, overdue).await);
+                is_greeted = second.greet(server, overdue).await.is_ok();
             }
             pause.await;
         }

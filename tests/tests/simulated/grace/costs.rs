@@ -138,17 +138,3 @@ fn limit_that_fails_open_serves_the_requests_that_a_grace_would_refuse() {
         assert_eq!(request(&session, 200 * MS).await, Duration::ZERO);
     });
 }
-
-#[test]
-fn stall_costs_a_holder_no_connection() {
-    simulated(&[Kind::Mutex], async |rig| {
-        let lock = rig.lock().await;
-        let (hold, server) = (lock.acquire().await, rig.simulation().1);
-        let before = rig.connections(lock.client());
-        server.refuse_connections(MINUTE);
-        server.freeze(3 * SECOND);
-        sleep(2 * MINUTE).await;
-        assert_eq!(rig.connections(lock.client()), before);
-        hold.release().await;
-    });
-}

@@ -1,7 +1,6 @@
 //! A cluster grows, and a node that no session knows gets the slot of a held lock.
 
-use leasehold_mutex::SessionBuilder;
-use leasehold_simulation::{Cluster, Replicated, Server};
+use leasehold_simulation::Cluster;
 use leasehold_tests::units::{MINUTE, MS, SECOND};
 use tokio::time::sleep;
 
@@ -43,42 +42,5 @@ fn only_holders_read_the_slot_map_often() {
         guard.release().await.unwrap();
         let idle = lookups_in_a_minute(&cluster).await;
         assert!((35..=37).contains(&holding) && idle <= 6, "{holding}, then {idle}");
-    });
-}
-
-/// A stall makes the session look for another master. Those lookups give up after a second.
-async fn keeps_its_connections(builder: SessionBuilder, master: &Server, quarters: u32) {
-    let (session, _) = open(builder).await;
-    let guard = lock(&session).acquire().await.unwrap();
-    sleep(2 * SECOND + 250 * MS * quarters).await;
-    let before = master.connections();
-    master.refuse_connections(MINUTE);
-    master.freeze(3 * SECOND);
-    sleep(MINUTE).await;
-    assert_eq!(master.connections(), before, "after {quarters} quarters");
-    guard.release().await.unwrap();
-}
-
-/// The stalls begin at different times between two reads of the map.
-#[test]
-fn overdue_slot_map_costs_a_holder_no_connection() {
-    play(async |network| {
-        for quarters in 0..8 {
-            let cluster = Cluster::start(network, &format!("node{quarters}"), 3, 1);
-            let seed = &cluster.nodes()[0];
-            cluster.move_slot(SLOT, seed, [MS; 4]).await;
-            keeps_its_connections(cluster.session(), seed, quarters).await;
-        }
-    });
-}
-
-#[test]
-fn overdue_lookup_with_sentinels_costs_a_holder_no_connection() {
-    play(async |network| {
-        for quarters in 0..8 {
-            let group =
-                Replicated::start_with_prefix(network, &format!("group{quarters}"), 1, 2, 3);
-            keeps_its_connections(group.session(0), &group.primary(), quarters).await;
-        }
     });
 }

@@ -45,10 +45,19 @@ impl Router {
     /// Sends a [`command`](Self::command) that the session repeats anyway. If it gets no reply, the server may only stall, and
     /// may refuse a new connection afterwards. So it leaves it to the heartbeat to replace a connection that renewals need.
     pub(crate) async fn read(&self, server: &Address, words: &[&[u8]]) -> Result<Reply, Failure> {
-        if !self.is_watched.as_ref().is_some_and(|is_watched| is_watched(server)) {
+        if !self.is_watched(server) {
             return self.command(server, words).await;
         }
         twice(|| self.at(server, |node| async move { node.watched_command(words).await })).await
+    }
+
+    /// Whether the heartbeat is about to find out why the connection to a server is silent.
+    pub(crate) fn awaits_heartbeat(&self, server: &Address) -> bool {
+        self.is_watched(server) && self.node(server).is_ok_and(|node| node.is_overdue())
+    }
+
+    fn is_watched(&self, server: &Address) -> bool {
+        self.is_watched.as_ref().is_some_and(|is_watched| is_watched(server))
     }
 
     /// Sends a [`read`](Self::read) of a lookup, which has only a connect timeout for connecting and the reply.
