@@ -334,7 +334,7 @@ impl OpenConnection {
         now().since(self.silence.lock().since) >= self.silence_timeout(server)
     }
 
-    /// The same if a request is in flight.
+    /// Whether a request is waiting for its reply, and the connection has been silent for too long.
     pub(super) fn is_overdue(&self, server: &ServerHealth) -> bool {
         let awaits_reply = self.silence.lock().awaits_reply;
         awaits_reply && self.is_silent(server)

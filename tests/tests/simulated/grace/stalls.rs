@@ -1,4 +1,5 @@
-//! A master that stalls may refuse new connections afterwards. So nothing that watches it may cost a holder its connection.
+//! A master that stalls may refuse new connections afterwards. So a holder keeps its connection through a stall between
+//! two renewals.
 
 use leasehold_mutex::SessionBuilder;
 use leasehold_simulation::Cluster;

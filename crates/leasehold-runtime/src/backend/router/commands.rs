@@ -42,8 +42,10 @@ impl Router {
         twice(|| self.at(server, |node| async move { node.command(words, within).await })).await
     }
 
-    /// Sends a [`command`](Self::command) that the session repeats anyway. If it gets no reply, the server may only stall, and
-    /// may refuse a new connection afterwards. So it leaves it to the heartbeat to replace a connection that renewals need.
+    /// Sends a [`command`](Self::command) that the session repeats anyway.
+    ///
+    /// If the heartbeat watches the connection, a missing reply does not close it. Renewals need that connection, and a server
+    /// that has stalled may refuse a new one. The heartbeat replaces it if it is dead.
     pub(crate) async fn read(&self, server: &Address, words: &[&[u8]]) -> Result<Reply, Failure> {
         if !self.is_watched(server) {
             return self.command(server, words).await;
@@ -51,7 +53,7 @@ impl Router {
         twice(|| self.at(server, |node| async move { node.watched_command(words).await })).await
     }
 
-    /// Whether the heartbeat is about to find out why the connection to a server is silent.
+    /// Whether a reply from this server is overdue, on a connection that the heartbeat watches.
     pub(crate) fn awaits_heartbeat(&self, server: &Address) -> bool {
         self.is_watched(server) && self.node(server).is_ok_and(|node| node.is_overdue())
     }
