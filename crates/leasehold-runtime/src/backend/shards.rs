@@ -111,6 +111,11 @@ impl Shards {
         change(self.memories.lock().entry(shard.marker.clone()).or_default())
     }
 
+    /// The next masters don't succeed the known ones, so they get no reclaims.
+    pub(super) fn forget(&self) {
+        self.memories.lock().clear();
+    }
+
     /// Counts how often a master has been new, or has ended a step of its grace. If this changes during a call, the call's
     /// grant may be one that the master has forgotten, or that a reclaim has displaced.
     pub(crate) fn changes(&self) -> u64 {

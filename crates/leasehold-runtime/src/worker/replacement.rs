@@ -35,6 +35,7 @@ pub(super) async fn serve(core: Arc<Core>) {
                 // Open connections may lead to former nodes whose addresses the new ones have.
                 core.commands.disconnect_all();
                 core.background.disconnect_all();
+                core.resynchronize(); // Holders learn at once whether the new cluster has their holds.
                 core.events.emit(&Event::ClusterReplaced { seed: seed.to_string() });
                 break;
             }

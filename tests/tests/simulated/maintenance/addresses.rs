@@ -6,7 +6,7 @@ use leasehold_mutex::{Event, Session};
 use leasehold_simulation::{Cluster, Network, Server};
 use leasehold_tests::scene::EventLog;
 use leasehold_tests::units::{GRACE, HOUR, MINUTE, MS, SECOND};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::{SLOT, lock, open, play, use_lock};
 
@@ -101,6 +101,24 @@ fn rebuilt_cluster_is_accepted_despite_a_leftover() {
         use_lock(&session).await.unwrap();
         assert!(has_granted(&rebuilt));
         assert_eq!(replacements(&events), 1);
+    });
+}
+
+/// The former cluster only stalls, and grants the lock again when its lease has ended there.
+#[test]
+fn holder_that_moves_to_another_cluster_loses_its_lock() {
+    play(async |network| {
+        let [own, other] = two_clusters(network);
+        let (session, events) = open(own.session()).await;
+        let guard = lock(&session).acquire().await.unwrap();
+        own.nodes().iter().for_each(|node| node.freeze(25 * SECOND));
+        network.point("own-service", &other.nodes()[0]);
+        while replacements(&events) == 0 {
+            assert!(guard.is_held());
+            sleep(100 * MS).await;
+        }
+        timeout(SECOND, guard.lost()).await.unwrap();
+        use_lock(&session).await.unwrap();
     });
 }
 

@@ -30,6 +30,8 @@ impl Router {
 
     /// Switches the session to another cluster if a configured address now leads there, and `is_gone` confirms that the
     /// session's own cluster is still gone. Returns that address.
+    ///
+    /// No hold is reclaimed there. The former cluster may only stall, and would then grant the same locks to others.
     pub(crate) async fn find_new_cluster(&self, is_gone: impl Fn() -> bool) -> Option<Address> {
         for seed in self.topology.seeds() {
             let asked = now();
@@ -37,6 +39,7 @@ impl Router {
                 && self.topology.check_map(&map, &seed).is_err()
                 && is_gone()
             {
+                self.topology.shards.forget();
                 self.topology.learn(map, asked, seed.clone());
                 return Some(seed);
             }
