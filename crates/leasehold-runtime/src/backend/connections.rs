@@ -7,6 +7,7 @@
 //! This module also tracks the signs of a dead connection, on which `node` acts. A connection is *silent* if a reply is
 //! overdue, *stale* if it gives no reply after an idle period, and *stalled* if a blocked thread keeps its tasks from
 //! running. Discarding a connection only removes it from the table, so calls in flight can still get their replies.
+//! The worker keeps a silent or stale one as a [`Spare`].
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -27,6 +28,7 @@ use super::failure::Failure;
 use super::greeting::{Greeter, Target};
 use super::health::ServerHealth;
 use super::screening::Connection;
+use super::spare::Spare;
 use crate::clock::{Moment, now};
 use crate::sync::Mutex;
 use crate::tokio_quirks::{ThreadProgress, busy_threads, sleep_in_steps};
@@ -69,6 +71,7 @@ pub(super) struct Connections {
 struct ConnectionTable {
     /// The connections, by the runtime that has asked for each.
     opened: FxHashMap<runtime::Id, ConnectionHandle>,
+    spares: FxHashMap<runtime::Id, Spare>,
     /// The blocked threads for which a connection was last replaced.
     blocked: Arc<[ThreadProgress]>,
 }
@@ -126,8 +129,8 @@ impl Connections {
         let mut table = self.table.lock();
         let runtime = runtime::Handle::current().id();
         table.remove_ended();
-        let ConnectionTable { opened, blocked, .. } = &mut *table;
-        let handle = opened.entry(runtime).or_insert_with(|| {
+        let ConnectionTable { opened, spares, blocked } = &mut *table;
+        let begin_opening = || {
             let (outcome, attempt) = watch::channel(None);
             let connecting = crate::simulation::here(self.clone().connect(outcome));
             #[expect(
@@ -140,13 +143,25 @@ impl Connections {
             let blocked_before = blocked.clone();
             let shared = Shared { attempt, open: OnceLock::new(), batcher, blocked_before };
             ConnectionHandle { shared: Arc::new(shared) }
-        });
-        handle.clone()
+        };
+        let mut current = || opened.entry(runtime).or_insert_with(begin_opening).clone();
+        match spares.get_mut(&runtime) {
+            Some(spare) => spare.choose(current),
+            None => current(),
+        }
     }
 
     /// Discards a connection, so that the next call opens a new one. Calls in flight may still get their replies.
     pub(super) fn close(&self, useless: &ConnectionHandle) {
-        self.table.lock().opened.retain(|_, handle| !Arc::ptr_eq(&handle.shared, &useless.shared));
+        self.table.lock().remove(useless);
+    }
+
+    /// The same for a connection that may still work. The worker keeps it as a [`Spare`].
+    pub(super) fn close_silent(&self, silent: &ConnectionHandle) {
+        let mut table = self.table.lock();
+        if let Some(runtime) = table.remove(silent).filter(|_| self.target.is_background) {
+            table.spares.insert(runtime, Spare::new(silent.clone()));
+        }
     }
 
     /// Resolves, and discards the connection, when a blocked thread seems to stall an overdue call. That is the case if
@@ -201,6 +216,9 @@ impl Connections {
             slow.extend(&Address::of(&self.server.info));
         }
         self.target.health.connecting_ended(opened.as_ref().err());
+        if opened.is_ok() {
+            self.table.lock().spares.remove(&runtime::Handle::current().id());
+        }
         let connections = Arc::downgrade(&self);
         drop(self);
         let revoked = opened.as_ref().ok().map(|opened| opened.revoked.clone());
@@ -254,7 +272,16 @@ impl Connections {
 
 impl ConnectionTable {
     fn remove_ended(&mut self) {
-        self.opened.retain(|_, handle| handle.shared.attempt.has_changed().is_ok());
+        let is_live = |handle: &ConnectionHandle| handle.shared.attempt.has_changed().is_ok();
+        self.opened.retain(|_, handle| is_live(handle));
+        self.spares.retain(|_, spare| is_live(&spare.handle));
+    }
+
+    /// Returns the connection's runtime, if the table had the connection.
+    fn remove(&mut self, useless: &ConnectionHandle) -> Option<runtime::Id> {
+        let is_it = |handle: &ConnectionHandle| Arc::ptr_eq(&handle.shared, &useless.shared);
+        let opened = self.opened.extract_if(|_, handle| is_it(handle)).next().map(|it| it.0);
+        opened.or_else(|| Some(self.spares.extract_if(|_, it| is_it(&it.handle)).next()?.0))
     }
 }
 
@@ -332,12 +359,6 @@ impl OpenConnection {
     /// Whether to presume that the connection is dead, if a call on it has got no reply.
     pub(super) fn is_silent(&self, server: &ServerHealth) -> bool {
         now().since(self.silence.lock().since) >= self.silence_timeout(server)
-    }
-
-    /// Whether a request is waiting for its reply, and the connection has been silent for too long.
-    pub(super) fn is_overdue(&self, server: &ServerHealth) -> bool {
-        let awaits_reply = self.silence.lock().awaits_reply;
-        awaits_reply && self.is_silent(server)
     }
 
     fn silence_timeout(&self, server: &ServerHealth) -> Duration {

@@ -15,7 +15,7 @@
 //!   - `opening`: whether the startup checks have passed.
 //! - `node` sends calls to one server, over one of its `connections` per tokio runtime. `batching` orders and combines
 //!   concurrent acquires and releases, `script` encodes calls, and `resend` lists the calls that may be resent early.
-//!   A `connection_id` shows that a connection was replaced.
+//!   A `connection_id` shows that a connection was replaced, and a `spare` carries renewals until then.
 //! - `connect` opens a connection to an `endpoint`, which has an `address` and may have rotating `credentials`.
 //!   `resolver` looks up its host name, and `identity` checks that the expected server has answered.
 //!   `slow_handshakes` extends the timeout of TLS handshakes that keep timing out.
@@ -58,6 +58,7 @@ mod shards;
 mod slots;
 mod slow_handshakes;
 mod sources;
+mod spare;
 mod subscription;
 mod tls;
 mod topology;

@@ -48,12 +48,8 @@ pub(crate) struct Router {
     timeouts: Timeouts,
     nodes: Arc<Mutex<Nodes>>,
     observes_grace: bool,
-    /// `None` unless this is the worker's router.
-    is_watched: Option<IsWatched>,
+    is_background: bool,
 }
-
-/// Whether the heartbeat watches the connection to a server, and replaces it if it is dead.
-type IsWatched = Arc<dyn Fn(&Address) -> bool + Send + Sync>;
 
 /// Each server's node, and whether that node may combine the calls of different locks in one script.
 type Nodes = FxHashMap<Address, (Arc<Node>, bool)>;
@@ -65,7 +61,7 @@ impl Router {
             timeouts,
             nodes: Arc::default(),
             observes_grace: true,
-            is_watched: None,
+            is_background: false,
         }
     }
 
@@ -74,12 +70,9 @@ impl Router {
         Self { observes_grace: false, ..self }
     }
 
-    /// For the worker's calls (`cork.rs`).
-    pub(crate) fn in_background(
-        self,
-        is_watched: impl Fn(&Address) -> bool + Send + Sync + 'static,
-    ) -> Self {
-        Self { is_watched: Some(Arc::new(is_watched)), ..self }
+    /// For the worker's calls (`cork.rs`, `spare.rs`).
+    pub(crate) fn in_background(self) -> Self {
+        Self { is_background: true, ..self }
     }
 
     /// Connects to a server, if there is no connection yet. Tries again after a timeout, which one lost packet can cause.
@@ -393,7 +386,7 @@ impl Router {
             topology,
             server: server.clone(),
             observes_grace,
-            is_background: self.is_watched.is_some(),
+            is_background: self.is_background,
         }
     }
 

@@ -164,7 +164,7 @@ impl Reader<'_> {
         self,
         words: &[&[u8]],
     ) -> Result<Result<leasehold_lua::Reply, BackendError>, Failure> {
-        match self.master.core.background.read(self.master.server, words).await {
+        match self.master.core.background.command(self.master.server, words).await {
             Err(it) if it.is_transient() || matches!(it.error.kind(), Kind::Auth | Kind::Tls) => {
                 Err(it)
             }

@@ -1,7 +1,7 @@
 //! Lets a holder find a master that joins its cluster, in time for a grace there (I30).
 //!
 //! No call leads it there until it renews, and periodic lookups are too rare. So the session asks one master at which it has a hold
-//! for the slot map. The heartbeat watches that connection, so a stall there leads to a lookup too.
+//! for the slot map.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ pub(super) async fn watch(master: Master<'_>) {
             sleep(interval).await;
         } else {
             topology.shards.surveyed.set(now());
-            if let Ok(map) = master.core.background.read(master.server, &CLUSTER_SLOTS).await
+            if let Ok(map) = master.core.background.command(master.server, &CLUSTER_SLOTS).await
                 && count_masters(&map, master.server) > topology.masters().len()
             {
                 topology.doubt();

@@ -57,11 +57,8 @@ fn has_served(core: &Core, since: Moment) -> bool {
     masters.iter().any(|master| core.topology.health(master).has_served_since(since))
 }
 
-/// An overdue heartbeat counts as trouble too. A probe behind it would time out, and cost a holder its connection.
 async fn probe(core: &Core, master: &Address) {
-    if !core.background.awaits_heartbeat(master)
-        && let Some(call) = empty_probe(core, master)
-    {
+    if let Some(call) = empty_probe(core, master) {
         drop(core.background.call(&call, core.settings.timeouts.response).await);
     }
 }

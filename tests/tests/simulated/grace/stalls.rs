@@ -1,10 +1,10 @@
-//! A master that stalls may refuse new connections afterwards. So a holder keeps its connection through a stall between
-//! two renewals.
+//! A master that stalls may refuse new connections afterwards. So a holder keeps its connection until it has another.
 
 use leasehold_mutex::SessionBuilder;
 use leasehold_simulation::Cluster;
 
 use super::*;
+use crate::client::background_connection;
 use crate::maintenance::SLOT;
 
 #[test]
@@ -21,42 +21,76 @@ fn stall_costs_a_holder_no_connection() {
     });
 }
 
-/// The stall ends before the first renewal.
-async fn keeps_its_connections(builder: SessionBuilder, master: &Server, quarters: u32) {
+/// The stalls begin at different times, and so meet lookups, renewals and the test of the inbox.
+async fn keeps_its_lock(builder: SessionBuilder, master: &Server, round: u32) {
     let (session, _) = open(builder).await;
     let guard = lock(&session).acquire().await.unwrap();
-    sleep(SECOND + 250 * MS * quarters).await;
-    let before = master.connections();
+    sleep(SECOND + 1750 * MS * round).await;
+    let before = master.connections().len();
     master.refuse_connections(MINUTE);
-    master.freeze(6 * SECOND);
-    sleep(MINUTE).await;
-    assert_eq!(master.connections(), before, "after {quarters} quarters");
+    for _ in 0..2 {
+        master.freeze(3500 * MS);
+        sleep(3800 * MS).await;
+    }
+    sleep(MINUTE + 20 * SECOND).await;
+    assert!(guard.is_held(), "round {round}");
+    assert_eq!(master.connections().len(), before, "round {round}");
     guard.release().await.unwrap();
 }
 
 /// The session reads the slot map, looks for another master, and probes for another cluster.
 #[test]
-fn stall_in_a_cluster_costs_a_holder_no_connection() {
+fn stalls_in_a_cluster_cost_no_lock() {
     play(async |network| {
-        for quarters in 0..8 {
-            let cluster = Cluster::start(network, &format!("node{quarters}"), 3, 1);
-            let master = &cluster.nodes()[quarters as usize % 3];
+        for round in 0..9 {
+            let cluster = Cluster::start(network, &format!("node{round}"), 3, 1);
+            let master = &cluster.nodes()[round as usize % 3];
             cluster.move_slot(SLOT, master, [MS; 4]).await;
-            keeps_its_connections(cluster.session(), master, quarters).await;
+            keeps_its_lock(cluster.session(), master, round).await;
         }
     });
 }
 
 /// The session reads `INFO` every second there.
 #[test]
-fn stall_of_a_server_that_may_evict_costs_a_holder_no_connection() {
+fn stalls_of_a_server_that_may_evict_cost_no_lock() {
     play(async |network| {
-        for quarters in 0..8 {
-            let (prefix, sentinels) = (format!("group{quarters}"), quarters % 2 * 3);
+        for round in 0..9 {
+            let (prefix, sentinels) = (format!("group{round}"), round % 2 * 3);
             let group = Replicated::start_with_prefix(network, &prefix, 1, 2, sentinels);
             group.primary().show_memory(1 << 20, 1 << 40);
-            keeps_its_connections(group.session(0), &group.primary(), quarters).await;
+            keeps_its_lock(group.session(0), &group.primary(), round).await;
         }
+    });
+}
+
+/// The renewal times out in the stall, so its connection is only kept as a spare.
+#[test]
+fn spare_connection_is_replaced_when_the_server_accepts_another() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let lock = rig.lock().await;
+        let (hold, server) = (lock.acquire().await, rig.simulation().1);
+        let spare = background_connection(rig, lock.client());
+        server.refuse_connections(MINUTE);
+        server.freeze(15 * SECOND);
+        sleep(MINUTE - SECOND).await;
+        assert!(server.connections().contains(&spare));
+        sleep(4 * SECOND).await;
+        assert!(!server.connections().contains(&spare));
+        hold.release().await;
+    });
+}
+
+/// It never answers, and must not delay the calls that wait for the server's return.
+#[test]
+fn dead_connection_is_no_spare() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let lock = rig.lock().await;
+        let (hold, server) = (lock.acquire().await, rig.simulation().1);
+        server.silence(background_connection(rig, lock.client()), HOUR);
+        server.refuse_connections(26 * SECOND);
+        sleep(MINUTE).await;
+        hold.release().await;
     });
 }
 

@@ -42,29 +42,9 @@ impl Router {
         twice(|| self.at(server, |node| async move { node.command(words, within).await })).await
     }
 
-    /// Sends a [`command`](Self::command) that the session repeats anyway.
-    ///
-    /// If the heartbeat watches the connection, a missing reply does not close it. Renewals need that connection, and a server
-    /// that has stalled may refuse a new one. The heartbeat replaces it if it is dead.
-    pub(crate) async fn read(&self, server: &Address, words: &[&[u8]]) -> Result<Reply, Failure> {
-        if !self.is_watched(server) {
-            return self.command(server, words).await;
-        }
-        twice(|| self.at(server, |node| async move { node.watched_command(words).await })).await
-    }
-
-    /// Whether a reply from this server is overdue, on a connection that the heartbeat watches.
-    pub(crate) fn awaits_heartbeat(&self, server: &Address) -> bool {
-        self.is_watched(server) && self.node(server).is_ok_and(|node| node.is_overdue())
-    }
-
-    fn is_watched(&self, server: &Address) -> bool {
-        self.is_watched.as_ref().is_some_and(|is_watched| is_watched(server))
-    }
-
-    /// Sends a [`read`](Self::read) of a lookup, which has only a connect timeout for connecting and the reply.
+    /// Sends a [`command`](Self::command) of a lookup, which has only a connect timeout for connecting and the reply.
     pub(super) async fn query(&self, server: &Address, words: &[&[u8]]) -> Result<Reply, Failure> {
-        let reply = timeout(self.timeouts.connect, self.read(server, words)).await;
+        let reply = timeout(self.timeouts.connect, self.command(server, words)).await;
         reply.unwrap_or_else(|_| {
             let endpoint = self.topology.connection_info(server).ok_or_else(unknown_master)?;
             Err(not_connected_in_time(&endpoint))
