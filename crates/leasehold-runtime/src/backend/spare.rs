@@ -3,6 +3,8 @@
 //! Silence may only mean that the server stalls, and the server may refuse new connections afterwards. Renewals must not
 //! depend on one. So the spare carries calls again as soon as it answers. A replacement that opens still takes over, because
 //! the address may lead to another server by now.
+//!
+//! While that server refuses connections, the session stays with the former one, as it would have without the stall.
 
 use std::time::Duration;
 

@@ -21,16 +21,19 @@ fn stall_costs_a_holder_no_connection() {
     });
 }
 
-/// The stalls begin at different times, and so meet lookups, renewals and the test of the inbox.
+const ROUNDS: u32 = 24;
+
+/// The stalls begin at different times, and so meet lookups, renewals and the test of the inbox. In a long one, the connection
+/// also counts as stale.
 async fn keeps_its_lock(builder: SessionBuilder, master: &Server, round: u32) {
     let (session, _) = open(builder).await;
     let guard = lock(&session).acquire().await.unwrap();
-    sleep(SECOND + 1750 * MS * round).await;
+    sleep(SECOND + 610 * MS * round).await;
     let before = master.connections().len();
     master.refuse_connections(MINUTE);
-    for _ in 0..2 {
-        master.freeze(3500 * MS);
-        sleep(3800 * MS).await;
+    for &stall in [&[3500, 3500][..], &[5500], &[7000]][round as usize / 2 % 3] {
+        master.freeze(stall * MS);
+        sleep((stall + 300) * MS).await;
     }
     sleep(MINUTE + 20 * SECOND).await;
     assert!(guard.is_held(), "round {round}");
@@ -38,11 +41,21 @@ async fn keeps_its_lock(builder: SessionBuilder, master: &Server, round: u32) {
     guard.release().await.unwrap();
 }
 
+#[test]
+fn stalls_of_one_server_cost_no_lock() {
+    play(async |network| {
+        for round in 0..ROUNDS {
+            let group = Replicated::start_with_prefix(network, &format!("group{round}"), 1, 1, 0);
+            keeps_its_lock(group.session(0), &group.primary(), round).await;
+        }
+    });
+}
+
 /// The session reads the slot map, looks for another master, and probes for another cluster.
 #[test]
 fn stalls_in_a_cluster_cost_no_lock() {
     play(async |network| {
-        for round in 0..9 {
+        for round in 0..ROUNDS {
             let cluster = Cluster::start(network, &format!("node{round}"), 3, 1);
             let master = &cluster.nodes()[round as usize % 3];
             cluster.move_slot(SLOT, master, [MS; 4]).await;
@@ -55,7 +68,7 @@ fn stalls_in_a_cluster_cost_no_lock() {
 #[test]
 fn stalls_of_a_server_that_may_evict_cost_no_lock() {
     play(async |network| {
-        for round in 0..9 {
+        for round in 0..ROUNDS {
             let (prefix, sentinels) = (format!("group{round}"), round % 2 * 3);
             let group = Replicated::start_with_prefix(network, &prefix, 1, 2, sentinels);
             group.primary().show_memory(1 << 20, 1 << 40);
