@@ -71,7 +71,7 @@ pub(super) struct Connections {
 struct ConnectionTable {
     /// The connections, by the runtime that has asked for each.
     opened: FxHashMap<runtime::Id, ConnectionHandle>,
-    spares: FxHashMap<runtime::Id, Spare>,
+    spares: FxHashMap<runtime::Id, Spare<ConnectionHandle>>,
     /// The blocked threads for which a connection was last replaced.
     blocked: Arc<[ThreadProgress]>,
 }
@@ -159,8 +159,10 @@ impl Connections {
     /// The same for a connection that may still work. The worker keeps it as a [`Spare`].
     pub(super) fn close_silent(&self, silent: &ConnectionHandle) {
         let mut table = self.table.lock();
-        if let Some(runtime) = table.remove(silent).filter(|_| self.target.is_background) {
-            table.spares.insert(runtime, Spare::new(silent.clone()));
+        if let Some(runtime) = table.remove(silent)
+            && let Some(open) = silent.opened().filter(|_| self.target.is_background)
+        {
+            table.spares.insert(runtime, Spare::new(silent.clone(), open.connection.redis.clone()));
         }
     }
 

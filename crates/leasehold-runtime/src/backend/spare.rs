@@ -8,34 +8,32 @@
 
 use std::time::Duration;
 
+use redis::aio::MultiplexedConnection;
 use tokio::sync::oneshot;
 
-use super::connections::ConnectionHandle;
 use super::script;
 use crate::clock::{Moment, now};
 
 /// While the spare answers, its replacement is tried at most this often.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// See the module. Dropping it lets the connection close.
-pub(super) struct Spare {
-    pub(super) handle: ConnectionHandle,
+/// See the module. `H` is how calls refer to a connection. Dropping the spare lets its connection close.
+pub(super) struct Spare<H> {
+    pub(super) handle: H,
+    redis: MultiplexedConnection,
     /// Gets a message when the connection has answered. `None` until a call needs a connection.
     answer: Option<oneshot::Receiver<()>>,
     next_attempt: Moment,
 }
 
-impl Spare {
-    pub(super) fn new(handle: ConnectionHandle) -> Self {
-        Self { handle, answer: None, next_attempt: Moment::FIRST }
+impl<H: Clone> Spare<H> {
+    pub(super) fn new(handle: H, redis: MultiplexedConnection) -> Self {
+        Self { handle, redis, answer: None, next_attempt: Moment::FIRST }
     }
 
     /// The connection for the next call. `replacement` returns the new one, and begins to open it if necessary.
-    pub(super) fn choose(
-        &mut self,
-        replacement: impl FnOnce() -> ConnectionHandle,
-    ) -> ConnectionHandle {
-        if self.answer.get_or_insert_with(|| probe(&self.handle)).is_empty() {
+    pub(super) fn choose(&mut self, replacement: impl FnOnce() -> H) -> H {
+        if self.answer.get_or_insert_with(|| probe(self.redis.clone())).is_empty() {
             return replacement();
         }
         if self.next_attempt.passed() {
@@ -47,19 +45,15 @@ impl Spare {
 }
 
 /// Sends `HELLO`, which needs no permission, and waits for as long as the receiver exists. A refusal is an answer too.
-fn probe(handle: &ConnectionHandle) -> oneshot::Receiver<()> {
+fn probe(mut redis: MultiplexedConnection) -> oneshot::Receiver<()> {
     let (mut answered, answer) = oneshot::channel();
-    let open = handle.opened().cloned();
     let probing = async move {
-        let Some(open) = open else { return };
-        let mut redis = open.connection.redis.clone();
         let reply = tokio::select! {
             biased;
             () = answered.closed() => return,
             reply = script::send(&mut redis, script::plain(&[b"HELLO"]), false) => reply,
         };
         if !reply.is_err_and(|failure| failure.needs_new_connection()) {
-            open.replied(now());
             _ = answered.send(());
         }
     };
