@@ -34,8 +34,8 @@ fn child_names(parent: Pid) -> Vec<String> {
     children(parent).into_iter().map(|(_, name)| name).collect()
 }
 
-fn only_child(parent: Pid) -> Pid {
-    children(parent)[0].0
+fn warden_of(parent: Pid) -> Pid {
+    children(parent).into_iter().find(|(_, name)| name == "lock-warden").expect("a warden").0
 }
 
 #[tokio::test]
@@ -46,7 +46,7 @@ async fn other_groups_die_when_the_whole_job_is_killed() {
             [PROGRAM, "lock", "a", "timeout", "60", "sh", "-c", "trap '' HUP; echo; sleep 60"];
         let (mut running, _keys) = setting.start(&server.url(), &words);
         running.hear().await.unwrap();
-        let warden = only_child(running.pid());
+        let warden = warden_of(running.pid());
         let has_left = async || rustix::process::getpgid(Some(warden)) != Ok(running.pid());
         eventually(PATIENCE, "the warden has its own group", has_left).await;
         kill_process_group(running.pid(), Signal::KILL).unwrap();
@@ -83,7 +83,7 @@ async fn stopped_command_can_still_be_ended() {
     let mut running =
         Running::start(&mut leasehold(&server.url(), &["lock", "a", "-c", "echo; exec sleep 60"]));
     running.hear().await.unwrap();
-    let find = || children(only_child(running.pid())).into_iter().find(|(_, name)| name == "sleep");
+    let find = || children(warden_of(running.pid())).into_iter().find(|(_, name)| name == "sleep");
     eventually(PATIENCE, "the command sleeps", async || find().is_some()).await;
     kill_process(find().unwrap().0, Signal::STOP).unwrap();
     running.signal(Signal::TERM);
@@ -100,9 +100,7 @@ async fn supervision_goes_on_without_the_warden() {
     let (mut running, _keys) = Setting::NoTerminal.start(&server.url(), &words);
     running.hear().await.unwrap();
     stranger.hear("ready").await;
-    let mut named = children(running.pid()).into_iter();
-    let (warden, _) = named.find(|(_, name)| name == "lock-warden").unwrap();
-    kill_process(warden, Signal::KILL).unwrap();
+    kill_process(warden_of(running.pid()), Signal::KILL).unwrap();
     let adopted =
         async || child_names(running.pid()).iter().filter(|it| *it == "sleep").count() == 2;
     eventually(PATIENCE, "it has adopted both", adopted).await;
@@ -119,7 +117,7 @@ async fn orphans_are_reaped() {
     let mut running =
         Running::start(&mut leasehold(&server.url(), &["lead", "a", "sh", "-c", script]));
     running.hear().await.unwrap();
-    let warden = only_child(running.pid());
+    let warden = warden_of(running.pid());
     eventually(PATIENCE, "only it and the witness are left", async || {
         let mut names = child_names(warden);
         names.sort();
@@ -231,7 +229,7 @@ async fn standby_that_has_outlived_its_terminal_survives_a_reload() {
     queued(&server, "a", 1).await;
     drop(keys);
     tokio::time::sleep(std::time::Duration::from_secs(4)).await;
-    kill_process(only_child(shell.pid()), Signal::HUP).unwrap();
+    kill_process(children(shell.pid())[0].0, Signal::HUP).unwrap();
     holder.release().await.unwrap();
     assert_eq!(shell.hear().await.unwrap(), "leads");
 }
@@ -285,7 +283,7 @@ async fn signal_arrives_once_whoever_else_gets_it() {
         (trap '' TERM; echo ready; exec sleep 60 >&-) & while :; do wait; done";
     let mut running = Running::start(&mut leasehold(&server.url(), &["lock", "a", "-c", service]));
     running.hear().await.unwrap();
-    let warden = only_child(running.pid());
+    let warden = warden_of(running.pid());
     for reaches_all in [true, false, true] {
         let others = children(warden).into_iter().map(|(pid, _)| pid).filter(|_| reaches_all);
         for pid in Vec::from_iter([running.pid(), warden].into_iter().chain(others)) {
