@@ -32,7 +32,7 @@ use super::processes::{
     send,
 };
 use super::warden::{NAME, NEVER, Report, Start};
-use super::witness::Reach;
+use super::witness::{Reach, Witness};
 use crate::failure::Failure;
 use crate::messages::say;
 use crate::signals::{Received, Signals, has_terminal};
@@ -57,6 +57,8 @@ pub(super) struct Family {
     /// The processes that were already sent SIGTERM.
     sent_sigterm: HashSet<Pid>,
     forwarding: Forwarding,
+    /// Shows signals for our group, if the command is in another one. It ends with the warden, so it never counts as family.
+    witness: Option<Witness>,
     /// If set, the supervisor itself may have ended the witnesses.
     has_terminated_all: bool,
     has_reported_unkillable: bool,
@@ -76,6 +78,7 @@ impl Family {
         // command gets a separate group, so that a signal to our group does not reach it twice.
         let shares_group = has_terminal();
         let (warden, socket) = start_warden(shares_group)?;
+        let witness = (!shares_group).then(|| Witness::start(Reach::Group));
         signals.mark_missed_by_command();
         let (reports, mut orders) = socket.into_split();
         let mut reports = BufReader::new(reports).lines();
@@ -110,6 +113,7 @@ impl Family {
             unrelated,
             sent_sigterm: HashSet::new(),
             forwarding: Forwarding::default(),
+            witness,
             has_terminated_all: false,
             has_reported_unkillable: false,
         }))
@@ -147,9 +151,7 @@ impl Family {
         };
         match report {
             Some(Report::Witnessed { code, reach }) => {
-                if !self.has_terminated_all {
-                    self.forwarding.witness_died(code, reach, uptime());
-                }
+                self.witness_died(code, reach);
                 None
             }
             Some(Report::Exited { code }) => self.program.take().map(|_| Event::Exited(code)),
@@ -162,13 +164,22 @@ impl Family {
         }
     }
 
+    fn witness_died(&mut self, code: u8, reach: Reach) {
+        if !self.has_terminated_all {
+            self.forwarding.witness_died(code, reach, uptime());
+        }
+    }
+
     /// Reaps the exited children of this process. The command is such a child only if the warden was killed.
     pub(super) fn reap(&mut self) -> Option<Event> {
         let mut event = None;
         reap(|pid, code| {
             if self.warden == Some(pid) {
-                self.warden = None;
+                (self.warden, self.witness) = (None, None);
                 self.was_warden_killed |= code != 0;
+            }
+            if let Some(reach) = self.witness.as_mut().and_then(|it| it.reaped(pid, code)) {
+                self.witness_died(code, reach);
             }
             self.unrelated.retain(|other| *other != pid);
             if self.program.take_if(|program| *program == pid).is_some() {

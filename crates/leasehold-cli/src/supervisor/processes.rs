@@ -56,7 +56,7 @@ pub(super) fn is_in_our_group(pid: Pid) -> bool {
 }
 
 /// `None` if it is unknown, or outside this PID namespace.
-pub(super) fn group_of(pid: Pid) -> Option<Pid> {
+fn group_of(pid: Pid) -> Option<Pid> {
     if cfg!(target_os = "linux") {
         // Use `/proc`: in a container, `getpgid` and `getsid` may return 0, which rustix does not expect.
         return has_usable_procfs().then(|| read(pid.as_raw_pid())?.group)?;

@@ -19,14 +19,14 @@ use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
-use rustix::process::{Pid, Signal, getpid, getppid, kill_current_process_group, setsid};
+use rustix::process::{Pid, Signal, getpid, kill_current_process_group, setsid};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::net::UnixStream;
 use tokio::net::unix::WriteHalf;
 use tokio::time::{sleep, timeout};
 
-use super::processes::{adopt_orphans, group_of, has_usable_procfs, kill_family, reap};
+use super::processes::{adopt_orphans, has_usable_procfs, kill_family, reap};
 use super::witness::{Reach, Witness};
 use crate::signals::Signals;
 use crate::times::uptime;
@@ -99,13 +99,13 @@ async fn serve() -> io::Result<()> {
     let (orders, mut reports) = socket.split();
     let mut orders = BufReader::new(orders).lines();
     let start: Start = serde_json::from_str(&orders.next_line().await?.unwrap_or_default())?;
-    let mut witnesses = Witness::all(getppid().and_then(group_of).filter(|_| !start.shares_group));
+    let mut witness = Some(Witness::start(Reach::Everybody));
     let has_missed_key =
         std::iter::from_fn(|| signals.take()).any(|it| it.has_reached_group && it.is_fatal());
     let program = match spawn(&start, input) {
         Ok(program) => program,
         Err(failure) => {
-            witnesses.clear();
+            drop(witness);
             return report(&mut reports, failure).await;
         }
     };
@@ -129,14 +129,14 @@ async fn serve() -> io::Result<()> {
                 program = None;
                 exit = Some(code);
             }
-            let reach = witnesses.iter_mut().find_map(|it| it.reaped(pid, code));
+            let reach = witness.as_mut().and_then(|it| it.reaped(pid, code));
             witnessed.extend(reach.map(|reach| Report::Witnessed { code, reach }));
         });
         for death in witnessed {
             drop(report(&mut reports, death).await);
         }
         if let Some(code) = exit {
-            witnesses.clear();
+            witness = None;
             drop(report(&mut reports, Report::Exited { code }).await);
         }
         let has_children = program.is_some() || reap(|_, _| ());

@@ -1,10 +1,13 @@
-//! Witnesses: idle siblings of the command, whose death shows who else has got a signal.
+//! Witnesses: idle processes beside the command, whose death shows who else has got a signal.
 //!
 //! systemd and Heroku stop a service by signalling all its processes. Forwarding that signal would deliver it twice, which
 //! many programs take as an order to quit at once. The warden itself can't be the witness: it has the supervisor's
 //! executable, so `kill $(pidof leasehold)` reaches it, and not the command.
 //!
 //! `timeout` signals a process group. If the command ran alone, its children would get that signal too.
+//!
+//! The witness in the supervisor's group has to be the supervisor's own child. With a parent in another group, its end would leave
+//! the group *orphaned*. If a member is stopped at that moment, the kernel hangs up on the group, which kills that member.
 
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
@@ -27,23 +30,18 @@ pub(super) enum Reach {
 pub(super) struct Witness {
     child: Option<Child>,
     reach: Reach,
-    /// Its process group; 0 for one of its own.
-    group: i32,
 }
 
 impl Witness {
-    /// The witnesses for a command. It gets the supervisor's group if the command is in another one.
-    pub(super) fn all(supervisor_group: Option<Pid>) -> Vec<Self> {
-        let of_group = supervisor_group.map(|group| Self::start(Reach::Group, group.as_raw_pid()));
-        of_group.into_iter().chain([Self::start(Reach::Everybody, 0)]).collect()
-    }
-
-    /// Its input is a pipe, so it ends with the warden at the latest.
-    fn start(reach: Reach, group: i32) -> Self {
+    /// Its input is a pipe, so it ends with this process at the latest.
+    pub(super) fn start(reach: Reach) -> Self {
         let mut shell = Command::new("/bin/sh");
-        shell.args(["-c", "read line", "lock-witness"]).env_clear().process_group(group);
+        shell.args(["-c", "read line", "lock-witness"]).env_clear();
+        if reach == Reach::Everybody {
+            shell.process_group(0);
+        }
         shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
-        Self { child: shell.spawn().ok(), reach, group }
+        Self { child: shell.spawn().ok(), reach }
     }
 
     /// Learns that a child was reaped. If a signal has ended this witness, starts another, and returns what that shows.
@@ -51,7 +49,7 @@ impl Witness {
         self.child.take_if(|child| Pid::from_child(child) == pid)?;
         let is_signal = code > by_signal(0) && code != by_signal(Signal::KILL.as_raw());
         is_signal.then(|| {
-            *self = Self::start(self.reach, self.group);
+            *self = Self::start(self.reach);
             self.reach
         })
     }

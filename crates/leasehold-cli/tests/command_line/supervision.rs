@@ -114,8 +114,8 @@ async fn supervision_goes_on_without_the_warden() {
 async fn orphans_are_reaped() {
     let server = Server::start();
     let script = "for i in 1 2 3 4 5 6 7 8; do (true &); done; echo; exec sleep 60";
-    let mut running =
-        Running::start(&mut leasehold(&server.url(), &["lead", "a", "sh", "-c", script]));
+    let (mut running, _keys) =
+        Setting::NoTerminal.start(&server.url(), &[PROGRAM, "lead", "a", "sh", "-c", script]);
     running.hear().await.unwrap();
     let warden = warden_of(running.pid());
     eventually(PATIENCE, "only it and the witness are left", async || {
@@ -125,7 +125,7 @@ async fn orphans_are_reaped() {
         names == ["sh", "sleep"]
     })
     .await;
-    assert_eq!(child_names(running.pid()), ["lock-warden"]);
+    assert_eq!(children(running.pid()).len(), 2, "the warden and the other witness");
 }
 
 #[tokio::test]
@@ -273,6 +273,17 @@ async fn signal_for_the_group_reaches_the_children() {
     kill_process_group(running.pid(), Signal::TERM).unwrap();
     assert_eq!(running.hear().await.unwrap(), "cleaned");
     assert_eq!(running.hear().await, None);
+}
+
+/// The kernel hangs up on a group that becomes orphaned while one of its members is stopped.
+#[tokio::test]
+async fn stopped_process_of_the_calling_script_is_left_alone() {
+    let server = Server::start();
+    let script = "sleep 60 >&- & kill -STOP $!; \"$0\" lock a true; cut -d' ' -f3 /proc/$!/stat; kill -KILL $!";
+    let (mut running, _keys) =
+        Setting::NoTerminal.start(&server.url(), &["sh", "-c", script, PROGRAM]);
+    assert_eq!(running.hear().await.as_deref(), Some("T"));
+    assert!(running.end().await.success());
 }
 
 /// systemd signals every process, and `pidof leasehold` finds the warden too.
