@@ -111,7 +111,7 @@ impl Shards {
         change(self.memories.lock().entry(shard.marker.clone()).or_default())
     }
 
-    /// The next masters don't succeed the known ones, so they get no reclaims.
+    /// Forgets which masters have confirmed the session's holds, so that it reclaims none at the next ones.
     pub(super) fn forget(&self) {
         self.memories.lock().clear();
     }

@@ -4,7 +4,8 @@
 //! depend on one. So the spare carries calls again as soon as it answers. A replacement that opens still takes over, because
 //! the address may lead to another server by now.
 //!
-//! While that server refuses connections, the session stays with the former one, as it would have without the stall.
+//! If the address has moved to a server that refuses connections, the spare keeps the session at the former server. A session
+//! that has met no stall stays there too.
 
 use std::time::Duration;
 
