@@ -3,8 +3,6 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use rustix::process::Signal;
-
 use super::witness::Reach;
 use crate::failure::by_signal;
 use crate::signals::Received;
@@ -22,27 +20,23 @@ pub(super) struct Forwarding {
 
 struct Waiting {
     received: Received,
-    reach: Reach,
+    /// The witnesses that have died of it.
+    witnesses: Vec<Reach>,
     due: Duration,
 }
 
 impl Forwarding {
-    /// As in the kernel, a signal that is already waiting counts once, unless it is a real-time one. `timeout` relies on that: it
-    /// signals its child, and then the whole group.
     pub(super) fn add(&mut self, received: Received, now: Duration) {
-        let is_standard = Signal::from_named_raw(received.signal.as_raw()).is_some();
-        if is_standard && self.waiting.iter().any(|it| it.received == received) {
-            return;
-        }
         let early = self.witnessed.extract_if(.., |it| it.0 == code_of(received));
-        let reach = early.filter(|it| now < it.2).map(|it| it.1).max().unwrap_or(Reach::Supervisor);
-        self.waiting.push_back(Waiting { received, reach, due: now + WINDOW });
+        let witnesses = early.filter(|it| now < it.2).map(|it| it.1).collect();
+        self.waiting.push_back(Waiting { received, witnesses, due: now + WINDOW });
     }
 
     pub(super) fn witness_died(&mut self, code: u8, reach: Reach, now: Duration) {
         self.witnessed.retain(|it| now < it.2);
-        match self.waiting.iter_mut().find(|it| code_of(it.received) == code) {
-            Some(waiting) => waiting.reach = waiting.reach.max(reach),
+        let mut copies = self.waiting.iter_mut().filter(|it| code_of(it.received) == code);
+        match copies.find(|it| !it.witnesses.contains(&reach)) {
+            Some(waiting) => waiting.witnesses.push(reach),
             None => self.witnessed.push((code, reach, now + WINDOW)),
         }
     }
@@ -51,8 +45,18 @@ impl Forwarding {
         self.waiting.front().map(|it| it.due)
     }
 
+    /// `timeout` signals its child, and then the whole group. A program that runs alone mostly sees that as one signal, so the
+    /// signal for the group replaces the other.
     pub(super) fn take_next(&mut self) -> Option<(Received, Reach)> {
-        self.waiting.pop_front().map(|it| (it.received, it.reach))
+        let Waiting { received, witnesses, .. } = self.waiting.pop_front()?;
+        let reach = witnesses.into_iter().max().unwrap_or(Reach::Supervisor);
+        let is_other = |it: &Waiting| it.received == received && it.witnesses.is_empty();
+        if reach == Reach::Group
+            && let Some(index) = self.waiting.iter().position(is_other)
+        {
+            self.waiting.remove(index);
+        }
+        Some((received, reach))
     }
 }
 
@@ -62,6 +66,8 @@ fn code_of(received: Received) -> u8 {
 
 #[cfg(test)]
 mod tests {
+    use rustix::process::Signal;
+
     use super::*;
 
     fn received(signal: Signal) -> Received {
@@ -88,14 +94,34 @@ mod tests {
     }
 
     #[test]
-    #[cfg(target_os = "linux")]
-    fn real_time_signals_are_all_forwarded() {
-        use rustix_libc_wrappers::process::SignalExt;
-
+    fn signals_for_the_supervisor_all_arrive_in_their_order() {
         let mut forwarding = Forwarding::default();
-        for _ in 0..2 {
-            forwarding.add(received(Signal::rt_min()), Duration::ZERO);
+        let sent = [Signal::CONT, Signal::TSTP, Signal::CONT, Signal::TERM, Signal::TERM];
+        for signal in sent {
+            forwarding.add(received(signal), Duration::ZERO);
         }
-        assert_eq!(forwarded(&mut forwarding).len(), 2);
+        assert_eq!(forwarded(&mut forwarding), sent.map(|signal| (signal, Reach::Supervisor)));
+    }
+
+    #[test]
+    fn each_repeat_has_its_own_reach() {
+        use Reach::{Everybody, Group, Supervisor};
+
+        let hup = received(Signal::HUP);
+        let cases: [([&[Reach]; 2], _); 3] = [
+            ([&[Everybody, Group], &[]], [Everybody, Supervisor]),
+            ([&[Group, Everybody], &[Everybody, Group]], [Everybody, Everybody]),
+            ([&[Group], &[Group]], [Group, Group]),
+        ];
+        for (signals, expected) in cases {
+            let mut forwarding = Forwarding::default();
+            for witnesses in signals {
+                forwarding.add(hup, Duration::ZERO);
+                for reach in witnesses {
+                    forwarding.witness_died(code_of(hup), *reach, Duration::ZERO);
+                }
+            }
+            assert_eq!(forwarded(&mut forwarding), expected.map(|reach| (Signal::HUP, reach)));
+        }
     }
 }
