@@ -36,7 +36,8 @@ impl Witness {
     /// Its input is a pipe, so it ends with this process at the latest.
     pub(super) fn start(reach: Reach) -> Self {
         let mut shell = Command::new("/bin/sh");
-        shell.args(["-c", "read line", "lock-witness"]).env_clear();
+        // Without the trap, SIGQUIT makes dash dump core, and bash ignores it.
+        shell.args(["-c", "trap 'exit 131' QUIT; read line", "lock-witness"]).env_clear();
         if reach == Reach::Everybody {
             shell.process_group(0);
         }

@@ -306,6 +306,27 @@ async fn signal_arrives_once_whoever_else_gets_it() {
     }
 }
 
+/// `timeout` signals its child, and then the group.
+#[tokio::test]
+async fn signal_for_the_group_arrives_once() {
+    let server = Server::start();
+    let service = "trap 'echo got' TERM QUIT; trap 'echo usr1' USR1
+        (trap '' TERM QUIT; echo ready; exec sleep 60 >&-) & while :; do wait; done";
+    let words = [PROGRAM, "lock", "a", "-c", service];
+    let (mut running, _keys) = Setting::NoTerminal.start(&server.url(), &words);
+    running.hear().await.unwrap();
+    for (signal, is_timeout) in [(Signal::TERM, false), (Signal::TERM, true), (Signal::QUIT, true)]
+    {
+        if is_timeout {
+            running.signal(signal);
+        }
+        kill_process_group(running.pid(), signal).unwrap();
+        assert_eq!(running.hear().await.unwrap(), "got");
+        running.signal(Signal::USR1);
+        assert_eq!(running.hear().await.unwrap(), "usr1", "{signal:?}, {is_timeout}");
+    }
+}
+
 #[tokio::test]
 async fn end_is_noticed_although_sigchld_is_blocked() {
     let server = Server::start();
