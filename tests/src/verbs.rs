@@ -137,7 +137,7 @@ async fn hand_over(session: &Session, kind: Kind, guard: Guard<Any>) -> Refusals
             inner.release().await.or_record("release", &mut refusals);
         }
     }
-    // It has no bound: at a slow server, a waiter that has timed out is still in the queue for a moment.
+    // The third waiter has no `max_waiters`: at a slow server, one that has timed out stays in the queue for a moment.
     let waiting = lock(kind.rival(), options());
     let waiting = tokio::spawn(async move { waiting.acquire().await });
     let waits = async || waiting.is_finished() || rival.has_waiters(1).await;
