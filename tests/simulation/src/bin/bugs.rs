@@ -2,7 +2,6 @@
 
 use std::process::ExitCode;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Instant;
 
@@ -12,6 +11,8 @@ use leasehold_simulation::{
 
 /// The number of seeds to try for each bug. On two cores, all of them can take an hour.
 const SEEDS: u64 = 2000;
+
+const LAST_CATCHES: &str = include_str!("../../bugs/seeds.txt");
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -69,6 +70,15 @@ fn passes_without_bug(name: &str, (primitive, topology): (Primitive, Topology), 
     false
 }
 
+/// Returns the first [`SEEDS`] multiples of `step`. The one that caught the bug last time comes first.
+fn seeds_for(name: &str, step: u64) -> Vec<u64> {
+    let line = LAST_CATCHES.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+    let last_catch: Option<u64> = line.map(|seed| seed.trim().parse().expect("a seed is a number"));
+    let mut seeds: Vec<u64> = (1..=SEEDS).map(|number| number * step).collect();
+    seeds.sort_by_key(|&seed| Some(seed) != last_catch);
+    seeds
+}
+
 /// Runs multiples of `step` until the checker finds a broken promise, prints it, and returns its seed. Without a
 /// [`ScriptBug`], the clients of this build contain the bug.
 fn catch(
@@ -78,15 +88,11 @@ fn catch(
     bug: Option<&'static ScriptBug>,
 ) -> Option<u64> {
     let start = Instant::now();
-    let next = AtomicU64::new(1);
+    let seeds = Mutex::new(seeds_for(name, step).into_iter());
     let caught = Mutex::new(None);
     let search = || {
         while caught.lock().expect("nobody panics").is_none() {
-            let seed = next.fetch_add(1, Ordering::Relaxed);
-            if seed > SEEDS {
-                return;
-            }
-            let seed = seed * step;
+            let Some(seed) = seeds.lock().expect("nobody panics").next() else { return };
             if let Some(problem) = run_with(primitive, topology, bug, seed).problem {
                 caught.lock().expect("nobody panics").get_or_insert((seed, problem));
             }
