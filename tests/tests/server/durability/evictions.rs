@@ -27,9 +27,10 @@ async fn empty(server: &Server) {
     run_command(server, &["DEL", "cache"]).await;
 }
 
-/// Lowers the limit, so that the server is 97 % full and evicts nothing.
+/// Adds data and sets a limit, so that the server is 97 % full and evicts nothing.
 async fn nearly_fill(server: &Server) {
-    set(server, "maxmemory", "0").await;
+    // Not 0: a session that reads that stops looking every second, and needs 15 s to see the next limit.
+    set(server, "maxmemory", "1gb").await;
     run_command(server, &["SETRANGE", "cache", "100000000", "x"]).await;
     let info: redis::InfoDict = redis::cmd("INFO")
         .query_async(&mut server.connection().await)
