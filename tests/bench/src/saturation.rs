@@ -18,7 +18,7 @@ use crate::Result;
 use crate::build::{Build, LAST_RELEASE, TREE};
 use crate::selection::Selection;
 use crate::server;
-use crate::table::Table;
+use crate::table::{Failure, Table};
 
 pub const SERVED: &str = "Requests per second that a saturated Redis serves";
 pub const OFFERED: &str = "Requests per second that it is offered";
@@ -84,17 +84,32 @@ pub async fn measure(selection: Selection<'_>) -> Result<Table> {
         }
         let capacity = capacity(kind).await?;
         for sessions in fleets {
-            sweep(&mut table, Load::new(kind, sessions, capacity, seconds), compares).await?;
+            let load = Load::new(kind, sessions, capacity, seconds);
+            let swept = sweep(&mut table, load, compares).await;
+            note_failure(&mut table, row(kind, sessions, TREE), swept);
         }
     }
     for (kind, sessions, rate) in MODEST_LOADS {
         let row = format!("{}, {rate}/s from {sessions} sessions, beside a neighbour", kind.name());
         if compares && text.split('|').any(|it| row.contains(it)) {
-            beside_neighbours(&mut table, &row, Load::new(kind, sessions, rate, MODEST_SECONDS))
-                .await?;
+            let load = Load::new(kind, sessions, rate, MODEST_SECONDS);
+            let compared = beside_neighbours(&mut table, &row, load).await;
+            note_failure(&mut table, row, compared);
         }
     }
-    if table.cells.is_empty() { Err(format!("no row contains {text:?}").into()) } else { Ok(table) }
+    if table.cells.is_empty() && table.failures.is_empty() {
+        return Err(format!("no row contains {text:?}").into());
+    }
+    Ok(table)
+}
+
+/// A row that fails counts as a missed limit, whichever build has failed. The other rows are still worth their time.
+fn note_failure(table: &mut Table, what: String, outcome: Result<()>) {
+    if let Err(error) = outcome {
+        eprintln!("{error}");
+        let why = error.to_string();
+        table.failures.push(Failure { section: SERVED.into(), what, why, is_ours: true });
+    }
 }
 
 async fn capacity(kind: Kind) -> Result<f64> {
@@ -172,7 +187,8 @@ async fn beside_neighbours(table: &mut Table, row: &str, load: Load) -> Result<(
 
 async fn run(build: Build, load: Load) -> Result<Outcome> {
     let mut command = build.command(&["saturate", &serde_json::to_string(&load)?])?;
-    let output = command.stderr(Stdio::inherit()).output().await?;
+    // tokio's `output` would swallow the messages of a load that fails.
+    let output = command.stdout(Stdio::piped()).spawn()?.wait_with_output().await?;
     serde_json::from_slice(&output.stdout)
-        .map_err(|_| format!("{load:?} has failed: {}", output.status).into())
+        .map_err(|_| format!("{load:?} of {} has failed: {}", build.name(), output.status).into())
 }

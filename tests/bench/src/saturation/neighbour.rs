@@ -55,9 +55,14 @@ impl Neighbour {
             shortest = shortest.min(began.elapsed());
         }
         let steps = (f64::from(TRIAL_STEPS) * SCRIPT_TIME.div_duration_f64(shortest)) as u32;
+        // Once the scripts run, a handshake can take longer than its timeout.
+        let mut connections = vec![connection];
+        while connections.len() < CONNECTIONS {
+            connections.push(connect(&server.url()).await);
+        }
         let mut tasks = JoinSet::new();
-        for _ in 0..CONNECTIONS {
-            let (mut connection, run) = (connect(&server.url()).await, run.clone());
+        for mut connection in connections {
+            let run = run.clone();
             tasks.spawn(async move {
                 loop {
                     run(&mut connection, steps).await.expect("the neighbour's script runs");
